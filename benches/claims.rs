@@ -1,5 +1,5 @@
 //! Measures the cost of a claim for a node with many handlers, when the store holds a million jobs
-//! that it cannot run.
+//! that the node cannot run.
 //!
 //! Run with `cargo bench --bench claims [-- --json]`. Each claim takes one due job from an
 //! in-memory SQLite store. Three cases alternate within one run, so compare their ratios: one

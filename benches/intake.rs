@@ -22,8 +22,8 @@ const REQUESTS_PER_CLIENT: usize = 250;
 const IMPORTED_JOBS: usize = 50_000;
 const NOTE: &str = "Bitte an der Hintertür abgeben und zweimal läuten";
 
-/// A function that takes a command for the binary and its working folder, and returns the jobs
-/// accepted per second.
+/// A workload, which returns the jobs accepted per second. Its arguments are the command that runs
+/// the binary, and the working folder.
 type Workload = fn(Command, &Path) -> f64;
 
 const WORKLOADS: [(&str, Workload); 3] =

@@ -140,7 +140,8 @@ impl Courier {
         self.notify_peer(peer);
     }
 
-    /// Notifies the peer that payloads for it were lost, because it may be waiting for replies.
+    /// Notifies the peer that payloads addressed to it were lost, because the peer may be waiting
+    /// for replies.
     fn notify_peer(&self, peer: &NodeId) {
         if let Some(losses) = self.incoming.get(peer) {
             // A failure is harmless: either a loss report is already pending, or the stream has

@@ -26,8 +26,8 @@ struct Measured {
     per_s: f64,
 }
 
-/// Measures, after a warm-up, callers that each make one call after another. `call` gets the index
-/// of its caller, and a random key below `keys`.
+/// Measures callers that each make one call after another. The measurement starts after a warm-up.
+/// `call` gets the index of its caller, and a random key below `keys`.
 async fn run(callers: usize, keys: usize, call: impl AsyncFn(usize, usize)) -> Measured {
     let began = Instant::now() + RUN / 2;
     let caller = async |caller| {

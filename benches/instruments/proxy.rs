@@ -19,7 +19,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy for the database at `url` that holds back the server's data for `delay`.
+    /// Starts a proxy for the database at `url`. The proxy holds back the server's data for
+    /// `delay`.
     pub fn start(url: &str, delay: Duration) -> Result<Self> {
         const FORM: &str = "the proxy needs a URL of the form postgres://USER@HOST:PORT/DATABASE";
         let (user, rest) = url.split_once('@').context(FORM)?;

@@ -96,8 +96,8 @@ fn main() {
     report::print_json(&Report { rows });
 }
 
-/// Reserves a CPU for the worker, and restricts this thread and its children to the remaining CPUs,
-/// if there are any.
+/// Reserves a CPU for the worker. If other CPUs remain, restricts this thread and its children to
+/// them.
 fn reserve_cpu() -> CpuSet {
     let mut others = sched_getaffinity(None).expect("read the CPU affinity");
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| others.is_set(cpu)).expect("one CPU is allowed");

@@ -109,8 +109,8 @@ impl Bench {
         Self { nodes, url, client }
     }
 
-    /// Runs `jobs` jobs, and returns the percentage that ran on their key's owner. They arrive at
-    /// random times, or all at once if `share` is `None`.
+    /// Runs `jobs` jobs, and returns the percentage that ran on their key's owner. The jobs arrive
+    /// at random times. If `share` is `None`, they all arrive at once.
     async fn measure(&self, way: EnqueueMethod, share: Option<f64>, jobs: usize) -> f64 {
         let [done, started, hits] = self.counters();
         let mut rng = fastrand::Rng::with_seed(done);

@@ -1,6 +1,7 @@
-//! Measures mesh-wide limits: the overhead of a limit that is never reached, how fully jobs use a
-//! limit that is reached, and whether the jobs that wait for a limit delay other jobs. Each run has
-//! four nodes with eight slots each.
+//! Measures three things about mesh-wide limits. What does a limit cost if it is never reached? How
+//! fully do jobs use a limit that is reached? Do the jobs that wait for a limit delay other jobs?
+//!
+//! Each run has four nodes with eight slots each.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -118,8 +119,8 @@ struct Row {
     /// The largest number of starts in excess of the rate, over any interval. The limit allows
     /// [`BURST`].
     rate_excess: f64,
-    /// The median time to enqueue and run a job with another limit key, without and with a backlog
-    /// of jobs that wait for their limit.
+    /// The median time to enqueue and run a job with another limit key. The first value is measured
+    /// without a backlog, and the second beside a backlog of jobs that wait for their limit.
     bystander_ms: [f64; 2],
 }
 

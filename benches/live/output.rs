@@ -73,7 +73,8 @@ async fn connect(url: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// Starts the nodes. The server's CPU time excludes the returned connection while it stays open.
+/// Starts the nodes. While the returned connection stays open, its work does not count towards the
+/// server's CPU time.
 async fn start(url: &str) -> Result<(Cluster, Client, ServerCpu)> {
     let slots = |n: usize| if n == 0 { 0 } else { JOBS as usize };
     let cluster =

@@ -165,8 +165,8 @@ fn shared_store(on: &Arbiter) -> (Store, RunningActor) {
     (Store::shared(handle), running)
 }
 
-/// Starts 63 nodes from one seed. Returns the milliseconds until all nodes see each other, for each
-/// run that converged, and the size of the largest datagram.
+/// Starts 63 nodes from one seed. For each run that converged, returns the milliseconds until all
+/// nodes saw each other. Also returns the size of the largest datagram.
 async fn convergence() -> (Vec<f64>, u64) {
     let (mut times, mut datagram_bytes_max) = (Vec::new(), 0);
     for run in 1..=CONVERGENCE_RUNS {

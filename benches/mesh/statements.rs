@@ -1,5 +1,5 @@
-//! Measures database statements per job, with a mesh and with polling alone, and the age of the
-//! load reports that steals are based on.
+//! Measures database statements per job, with a mesh and with polling alone. Also measures the age
+//! of the load reports that steals are based on.
 //!
 //! PostgreSQL's `pg_stat_statements` counts every statement that clients send, including `BEGIN`,
 //! `COMMIT`, lease renewals and polls. Two nodes receive 600 jobs per second in batches of 60. Each

@@ -39,8 +39,8 @@ fn history(schema: &str, bulk_until: u64) -> String {
     )
 }
 
-/// Inserts the rows of `history` into both tables of jobs. `id` is an expression for a job's id, and
-/// `state_key` names the columns that identify a row of `job_states`, with their values.
+/// Inserts the rows of `history` into both tables of jobs. `id` is an expression for a job's id.
+/// `state_key` holds the names and the values of the columns that identify a row of `job_states`.
 fn inserts(schema: &str, id: &str, state_key: (&str, &str), overriding: &str) -> String {
     let (key, key_value) = state_key;
     format!(

@@ -27,8 +27,7 @@ const REPEATS: usize = 7;
 pub(crate) struct Read {
     request: &'static str,
     median_ms: f64,
-    /// The time of the slowest request, which may be the first one, since that finds nothing
-    /// cached.
+    /// The time of the slowest request. That may be the first request, which finds nothing cached.
     slowest_ms: f64,
     /// Whether the response says that it is an estimate or was cut short.
     is_partial: bool,

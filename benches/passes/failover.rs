@@ -1,5 +1,5 @@
-//! Measures the time from `kill -9` of a worker until another worker runs its pass, with recovery
-//! by the submitter's `Watchdog`.
+//! Measures the time from `kill -9` of a worker until another worker runs the interrupted pass. The
+//! submitter's `Watchdog` does the recovery.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};

@@ -11,8 +11,8 @@ use crate::worker::{BUSY, Role};
 
 pub(crate) const WORKERS: [usize; 4] = [1, 2, 4, 8];
 const CLIENTS: [usize; 3] = [1, 2, 4];
-/// The closure's run times in microseconds. At 0 the shared-memory rings are the bottleneck, and at
-/// 20 the CPUs are.
+/// The closure's run times in microseconds. At 0, the bottleneck is the shared-memory rings. At 20,
+/// the bottleneck is the CPUs.
 const WORK_US: [u8; 2] = [0, 20];
 
 const ROUNDS: usize = 3;

@@ -1,9 +1,9 @@
 //! Counts the machine-independent costs of a pass: cache line transfers and locked instructions.
 //!
-//! One process alternates between the production code of the two sides, client and worker, and is
-//! single-stepped. Every access to the pass file is decoded, including prefetches. An access counts
-//! as a transfer if the other side touched that cache line last, except for a read of a line that
-//! both sides already share. The first access to a line also counts.
+//! One single-stepped process alternates between the production code of the two sides, client and
+//! worker. Every access to the pass file is decoded, including prefetches. An access counts as a
+//! transfer if the other side touched that cache line last. The first access to a line also counts.
+//! A read of a line that both sides already share does not count.
 //!
 //! In each iteration, the worker runs 16 passes, and the client collects and submits as many as it
 //! can. A side that finds no work polls once. Concurrent sides would also poll in the middle of
@@ -60,8 +60,8 @@ pub(crate) struct Counts {
 
 /// Runs the traced process: echoes passes of 48 bytes, with `depth` in flight.
 pub(crate) fn play(directory: &Path, depth: u32) {
-    // The ring is kept small: even with one pass in flight, the warm-up must cover a lap of it, so
-    // that the last user of each cache line is known.
+    // The ring is kept small, because the warm-up must cover a full lap even with one pass in
+    // flight. Only then is the last user of each cache line known.
     let geometry = Geometry { clients: 1, slots_per_client: depth.max(64), ..Geometry::default() };
     let (host, registry) =
         (PassHost::open(directory, Some(geometry)).expect("a directory"), PassRegistry::new());

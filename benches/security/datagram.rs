@@ -21,8 +21,8 @@ fn addressee() -> Addressee {
     Addressee { node: NodeId::new("us-east-1").expect("a name"), generation: Generation(1) }
 }
 
-/// Returns a full-size datagram that fails authentication, but only after a node has read all of
-/// it.
+/// Returns a full-size datagram that fails authentication. A node has to read the whole datagram to
+/// find that out.
 pub(crate) fn forged(mesh: MeshId) -> Vec<u8> {
     seal(&key(), mesh, &addressee(), 1, &random(), &MESSAGE)
 }

@@ -1,7 +1,8 @@
 //! Measures what steps, signals and waiting jobs cost on PostgreSQL.
 //!
-//! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
-//! The part `unlinked` compares nodes that share only the database, and a client, with a linked mesh.
+//! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by
+//! default. The part `unlinked` compares a linked mesh with a client and with nodes that share only
+//! the database.
 
 mod unlinked;
 
@@ -28,7 +29,8 @@ const JOBS: usize = 30_000;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A flow that runs this many steps, or awaits a signal if `None`. It returns its finish time.
+/// A flow that runs this many steps. If the count is `None`, the flow awaits a signal instead. It
+/// returns its finish time.
 #[derive(Serialize, Deserialize)]
 struct Flow(Option<usize>);
 
@@ -107,8 +109,8 @@ async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<(
     Ok(())
 }
 
-/// Compares the throughput of an empty database with that of one with a million waiting jobs, which
-/// are copies of one real job.
+/// Compares the throughput of two databases: one is empty, and the other has a million waiting
+/// jobs. Those jobs are copies of one real job.
 async fn crowd(server: &Server, it: &mut Figures) -> Result<()> {
     let (empty, crowded) = (database(server), database(server));
     let clusters =

@@ -1,4 +1,4 @@
-//! Compares nodes that share only the database, and a client, with a linked mesh.
+//! Compares a linked mesh with a client and with nodes that share only the database.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

@@ -21,11 +21,12 @@ use serde::de::DeserializeOwned;
 
 use crate::handler::{JobContext, JobError};
 
-/// The state of a durable actor, of which there is one for each tenant and key.
+/// The state of a durable actor. There is one actor for each tenant and key.
 ///
-/// An actor handles one message at a time, in order, and each message changes its state exactly once. It
-/// begins as the `Default` value, and is stored as JSON of at most 1 MiB. Implement [`Handles`] for each
-/// type of message, and register it with [`MeshBuilder::actor`](crate::MeshBuilder::actor).
+/// An actor handles one message at a time, in order, and each message changes the state exactly
+/// once. The state begins as the `Default` value, and is stored as JSON of at most 1 MiB. Implement
+/// [`Handles`] for each type of message, and register each type with
+/// [`MeshBuilder::actor`](crate::MeshBuilder::actor).
 ///
 /// # Examples
 ///
@@ -62,11 +63,12 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     /// higher format number than its own leaves that actor to other nodes.
     const FORMAT: u32 = 0;
 
-    /// Converts a state from a lower format number. The result is stored with the next message that
-    /// changes it.
+    /// Converts a state from a lower format number. The converted state is stored when a message
+    /// next changes it.
     ///
     /// # Errors
-    /// The default returns an error. A state is never reset: its messages wait until a node can read it.
+    /// The default returns an error. A state is never reset: the actor's messages wait until a node
+    /// can read the state.
     ///
     /// # Examples
     ///
@@ -132,9 +134,10 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
 pub trait Handles<M: Job>: DurableActor {
     /// Handles one message.
     ///
-    /// If this returns `Ok`, the new state, the reply, and the messages and timers of `cx` are committed
-    /// together. After an error, a panic or a timeout, none of them is. The method may run more than once
-    /// for a message, so do anything with an external effect in a job that you [send](DurableContext::send).
+    /// If this returns `Ok`, the new state, the reply, and the messages and timers of `cx` are
+    /// committed together. After an error, a panic or a timeout, none of them is committed. The
+    /// method may run more than once for a message, so put any external effect into a job that you
+    /// [send](DurableContext::send).
     fn handle(
         &mut self,
         message: M,
@@ -202,9 +205,9 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Enqueues a [message](DurableActor::message) or any other job when this message is committed.
     ///
-    /// The job inherits the metadata and the trace, and the tenant unless it names one. If you give it an
-    /// [id](Enqueue::id) that the store already has, nothing is enqueued. An actor cannot await a reply, so
-    /// let the receiver send a message back.
+    /// The job inherits the metadata and the trace. It also inherits the tenant, unless it names
+    /// its own. If you give the job an [id](Enqueue::id) that the store already has, nothing is
+    /// enqueued. An actor cannot await a reply, so let the receiver send a message back.
     ///
     /// # Errors
     /// Returns a permanent error if the job is invalid, or has a unique key, a debounce key or
@@ -266,8 +269,9 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends `message` to this actor once, after `delay`. This replaces an earlier timer with the same `name`.
     ///
-    /// The timer never fires early. Its message is handled after the messages stored before its due
-    /// time and before later ones, even if no node was running at that time.
+    /// The timer never fires early. Messages that were stored before the due time are handled
+    /// first, then the timer's message, and then later messages. This holds even if no node was
+    /// running at the due time.
     ///
     /// # Errors
     /// Returns a permanent error if the name exceeds 128 bytes or the actor would have over 64 timers.
@@ -308,13 +312,14 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends `message` to this actor every `period`, until the timer `name` is cleared or replaced.
     ///
-    /// The timer continues even if one of its messages fails, unlike a one-shot timer that its
-    /// handler sets again. If it is late, it fires once and skips the other missed ticks. If a
-    /// message becomes a dead letter because its node crashes, the timer backs off, from 30 s up to
-    /// a day.
+    /// The timer continues even if one of its messages fails. A one-shot timer that its handler
+    /// sets again would stop in that case. A late timer fires once and skips the other missed
+    /// ticks. If a message becomes a dead letter because its node crashes, the timer backs off,
+    /// from 30 s up to a day.
     ///
     /// # Errors
-    /// Returns a permanent error if `period` is zero, and otherwise as [`set_timer`](Self::set_timer) does.
+    /// Returns a permanent error if `period` is zero. Also fails for the same reasons as
+    /// [`set_timer`](Self::set_timer).
     ///
     /// # Examples
     ///

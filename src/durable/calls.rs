@@ -33,12 +33,12 @@ pub enum CallError {
     /// The job has finished without success. If it was a message, its actor is unchanged.
     #[error(transparent)]
     Failed(#[from] JobFailed),
-    /// The call would deadlock: all permits of this mesh-wide limit are held by jobs, including the
-    /// caller, that await messages which also need a permit.
+    /// The call would deadlock on this mesh-wide limit. Every permit is held by a job that awaits a
+    /// message, and those messages also need a permit. The caller is one of those jobs.
     ///
     /// A message with an explicit id or a unique key stays queued and will run, because another
-    /// producer may rely on it. Any other message is withdrawn without changing its actor, so it
-    /// can be sent again. Clones of an `Enqueue` are the same message, so they are withdrawn too.
+    /// producer may rely on it. Any other message is withdrawn without changing its actor, so it is
+    /// safe to send again. Clones of an `Enqueue` are the same message, so they are withdrawn too.
     #[error(
         "the call gave up to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \

@@ -105,8 +105,8 @@ impl Drop for DeadlockWatch {
     }
 }
 
-/// Adds a call to a limit's record, or removes it. Returns the calls that still wait, and `false`
-/// if the write hit a conflict.
+/// Adds a call to a limit's record if `is_waiting` is set, and otherwise removes the call. Returns
+/// the calls that still wait, and a flag that is `false` if the write hit a conflict.
 async fn record(
     store: &StoreHandle,
     name: &LimitTarget,

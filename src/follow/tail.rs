@@ -138,8 +138,8 @@ impl Tail {
                 if row.recorded.is_some() {
                     (self.polls, self.announcements) = (None, None);
                 }
-                // The job was deleted during the poll. Report that instead of its outcome, which
-                // could hide that unread output is gone.
+                // The job was deleted during the poll. Report the deletion instead of the outcome,
+                // because an outcome could hide that unread output is gone.
                 if polled.end.is_none() && self.seen.from.is_some() {
                     return Err(OutcomeError::NoSuchJob(self.job));
                 }

@@ -16,9 +16,10 @@ use super::JobError;
 
 /// A handle to the application's tokio runtime, which outlives the node and any HTTP workers.
 ///
-/// Handlers run on the node's own single-threaded runtimes. Use [`run`](Self::run) for code that needs
-/// the application's runtime instead. Use [`enter`](Self::enter) to keep the connections that an actix-web
-/// request opens alive for jobs. The handle is cheap to clone.
+/// Handlers run on the node's own single-threaded runtimes. Use [`run`](Self::run) for code that
+/// needs the application's runtime instead. If an actix-web request opens connections that jobs
+/// also need, use [`enter`](Self::enter) to keep those connections alive. The handle is cheap to
+/// clone.
 ///
 /// # Examples
 ///
@@ -96,9 +97,10 @@ impl AppRuntime {
     /// Polls `future` on the caller's thread, but attaches the sockets, timers and `tokio::spawn`
     /// tasks that it creates to this runtime.
     ///
-    /// A connection works only while the runtime that opened it runs. Each worker of actix-web has a
-    /// runtime that ends with the server, and [`Mesh::serve`](crate::Mesh::serve) cannot always finish the
-    /// node's work before that. Wrap the requests in this method if they share a pool with handlers.
+    /// A connection works only while the runtime that opened it is running. Each worker of
+    /// actix-web has a runtime that ends with the server, and [`Mesh::serve`](crate::Mesh::serve)
+    /// cannot always finish the node's work before the server ends. If requests share a pool with
+    /// handlers, wrap the requests in this method.
     ///
     /// # Examples
     ///

@@ -68,8 +68,7 @@ where
     }
 }
 
-/// Like [`checked_end_of`], but if the job is a flow, a result that cannot be stored stops it with
-/// `Fault::Mistake`.
+/// Like [`checked_end_of`], but stops a flow with `Fault::Mistake` if its result cannot be stored.
 fn end_of_flow<J: Job>(cx: &JobContext, returned: Result<J::Output, JobError>) -> AttemptEnd {
     let (has_result, end) = (returned.is_ok(), checked_end_of::<J>(cx, returned));
     if let (true, AttemptEnd::Permanent(error)) = (has_result, &end)

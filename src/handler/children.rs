@@ -56,10 +56,10 @@ impl JobContext {
     /// the result to [`enqueue`](Self::enqueue), or add it to a [batch](Self::enqueue_batch).
     ///
     /// The child's id is [derived](crate::JobId::child) from the current job's id and `name`. Every
-    /// attempt therefore enqueues the same job, and only the first one stores it, with its arguments
-    /// and options. This holds until the finished child is deleted by the retention policy. Give
-    /// each child of a job its own name, whatever its type. A flow that
-    /// [continues](Self::continue_with) gets new ids.
+    /// attempt therefore enqueues the same job. Only the first enqueue stores the child, with its
+    /// arguments and options. This holds until the finished child is deleted by the retention
+    /// policy. Give each child of a job its own name, even if the children have different types. A
+    /// flow that [continues](Self::continue_with) gets new ids.
     ///
     /// The child belongs to the current job's tenant, unless `job` has a tenant other than `default`.
     /// To override that, call [`tenant`](Enqueue::tenant) on the result.
@@ -90,8 +90,8 @@ impl JobContext {
 
     /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.
     ///
-    /// The new job's id is [derived](Self::child) from `name`. It is not cancelled with the current
-    /// job. To cancel a job with its parent, or to await its outcome, use
+    /// The new job's id is [derived](Self::child) from `name`. The new job is not cancelled with
+    /// the current job. To cancel a job with its parent, or to await its outcome, use
     /// [`start_child`](Self::start_child).
     ///
     /// # Errors
@@ -137,8 +137,8 @@ impl JobContext {
     }
 
     /// Validates a job and chooses its affinity, for insertion as part of another store write. Such
-    /// a write can neither refuse the job nor wait for another job's row, so options that need
-    /// either are rejected.
+    /// a write can neither refuse the job nor wait for another job's row. Options that need a
+    /// refusal or such a wait are therefore rejected.
     pub(crate) fn place(
         &self,
         request: Result<UntypedEnqueue, EnqueueError>,

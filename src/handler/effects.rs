@@ -7,8 +7,8 @@ pub(crate) fn is_in_actor() -> bool {
     TURN_DATA.try_with(|_| ()).is_ok()
 }
 
-/// Refuses a job or a signal from inside an actor. It would be sent even if the message fails, and again
-/// each time that the handler runs.
+/// Refuses a job or a signal from inside an actor. The job or signal would be sent even if the
+/// actor's message fails, and would be sent again each time that the handler runs.
 pub(crate) fn may_send() -> Result<(), StoreError> {
     let remedy = "an actor's jobs and signals must commit with its state; use DurableContext::send or \
                   DurableContext::signal";

@@ -28,10 +28,11 @@ const CAUSES_MAX: usize = 16;
 /// includes the error's chain of sources. It also converts `anyhow::Error`,
 /// `Box<dyn Error + Send + Sync>` and strings. For other error types, use `.map_err(JobError::retry)`.
 ///
-/// The constructors in the table only format their argument, with `{:#}`. That shows the causes of an
-/// `anyhow::Error`, but not those of most other errors. [`permanent_from`](Self::permanent_from),
-/// [`retry_after_from`](Self::retry_after_from) and [`retry_at_from`](Self::retry_at_from) keep them.
-/// The store keeps the first 4 KiB of the message.
+/// The constructors in the table only format their argument, with `{:#}`. That shows the causes of
+/// an `anyhow::Error`, but not those of most other errors.
+/// [`permanent_from`](Self::permanent_from), [`retry_after_from`](Self::retry_after_from) and
+/// [`retry_at_from`](Self::retry_at_from) keep the causes. The store keeps the first 4 KiB of the
+/// message.
 ///
 /// # Examples
 ///
@@ -52,7 +53,7 @@ pub struct JobError {
     origin: Tag,
 }
 
-/// Lets a flow recognise the error of a step. Comparisons of errors ignore it.
+/// Lets a flow recognise the error of a step. Comparisons of errors ignore this tag.
 #[derive(Clone, Copy, Debug, Eq)]
 struct Tag(Origin);
 
@@ -137,8 +138,9 @@ impl JobError {
 
     /// Converts this into a [`std::error::Error`], which `anyhow` and similar libraries accept.
     ///
-    /// If the returned error, or an error caused by it, is converted back, it has the same effect
-    /// on the job as the original. See [`AnyError`](crate::AnyError) for an example.
+    /// If the returned error is converted back to a `JobError`, it has the same effect on the job
+    /// as the original. The same holds for an error that has the returned error as a cause. See
+    /// [`AnyError`](crate::AnyError) for an example.
     pub fn into_std(self) -> impl Error + Send + Sync + 'static {
         Standard(Original(self))
     }

@@ -13,9 +13,10 @@ use super::{JobContext, JobError};
 
 /// Code that runs around each attempt, and can prevent it or change its error.
 ///
-/// Register it with [`MeshBuilder::wrap`](crate::MeshBuilder::wrap). It runs on the thread of an async
-/// handler and within its timeout, so a task-local value that it sets reaches the handler. To only
-/// observe attempts, including those that time out or panic, use an [`AttemptHook`](crate::AttemptHook).
+/// Register a middleware with [`MeshBuilder::wrap`](crate::MeshBuilder::wrap). The middleware runs
+/// on the thread of an async handler and within that handler's timeout, so the handler sees any
+/// task-local value that the middleware sets. To only observe attempts, including those that time
+/// out or panic, use an [`AttemptHook`](crate::AttemptHook).
 ///
 /// # Examples
 ///

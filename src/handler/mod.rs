@@ -292,8 +292,8 @@ impl JobContext {
     ///
     /// - Use [`enqueue_detached`](Self::enqueue_detached), which derives the new job's id from the current
     ///   job's id, and also passes on the tenant.
-    /// - Give it a [`unique`](crate::Enqueue::unique) key derived from that id. This prevents duplicates
-    ///   only until the new job has finished.
+    /// - Give the new job a [`unique`](crate::Enqueue::unique) key derived from the current job's
+    ///   id. This prevents duplicates only until the new job has finished.
     /// - Take a `PgTransaction` argument. The new job is then inserted in that transaction, and exists
     ///   only if the current job succeeds.
     ///

@@ -140,8 +140,9 @@ impl JobOptions {
     /// not affect flows that have already started.
     ///
     /// A flow keeps the version with which its run began, and reads it with
-    /// [`JobContext::version`](crate::JobContext::version). Storing it takes one commit per run. A node
-    /// with a lower version leaves the flow to other nodes. If there are none, the flow halts.
+    /// [`JobContext::version`](crate::JobContext::version). Storing the version takes one commit
+    /// per run. A node with a lower version leaves the flow to other nodes. If no other node can
+    /// run the flow, the flow halts.
     #[must_use]
     pub fn version(mut self, version: u32) -> Self {
         self.version = version;

@@ -40,8 +40,8 @@ pub(super) fn read(error: Origin) {
     }
 }
 
-/// Skips polling `future` during a probe. It then does not count as something awaited outside a
-/// step, which would delay a suspension.
+/// Skips polling `future` during a probe. Otherwise `future` would count as awaited outside a step,
+/// and would delay a suspension.
 pub(super) async fn hide_from_probes(future: impl Future<Output = ()>) {
     let (mut future, mut has_waker) = (pin!(future), false);
     poll_fn(|task| {

@@ -145,8 +145,8 @@ impl SerialChunks {
         hooked(&self.hooks, attempt.clone(), self.attempt(attempt)).await
     }
 
-    /// Returns whether none of the node's rate limits applies to `job`. Only such a job can join
-    /// another job's serial chunk, because it then bypasses the dispatcher, which enforces the
+    /// Returns `true` if none of the node's rate limits applies to `job`. Only such a job can join
+    /// another job's serial chunk, because joining bypasses the dispatcher, which enforces the
     /// rates.
     fn is_unmetered(&self, job: &JobSpec) -> bool {
         let of_handler = self.sharing.handlers.get(&job.handler);

@@ -46,9 +46,10 @@ async fn watch<A: DurableActor>(
 impl Mesh {
     /// Subscribes to the committed state of a durable actor, whichever node runs it.
     ///
-    /// The snapshot and each event hold the whole state, or `None` if the actor has none. There is one event
-    /// for each commit that changes the state or the timers, and a commit can cover several messages. The
-    /// call returns once it has the snapshot, so it waits while the store is unavailable.
+    /// The snapshot and each event hold the whole state, or `None` if the actor has no state. There
+    /// is one event for each commit that changes the state or the timers, and a commit can cover
+    /// several messages. The call returns once it has the snapshot, so it waits while the store is
+    /// unavailable.
     ///
     /// # Errors
     /// Returns a [`LiveError`] if the actor key is too long, the state cannot be decoded, or the

@@ -33,7 +33,8 @@ pub enum OutputUpdate<T, R> {
 pub type OutputStream<T, R> = BoxStream<'static, Result<OutputUpdate<T, R>, OutcomeError>>;
 
 impl Mesh {
-    /// Streams the items that a job [emits](crate::JobContext::emit), from the offset `from`, and then its outcome.
+    /// Streams the items that a job [emits](crate::JobContext::emit), followed by the job's
+    /// outcome. The stream starts at the offset `from`.
     ///
     /// The job may run on any node, or have finished. You get every item once and in order, and only
     /// after it is stored. The stream reads one page at a time, so a slow reader delays nobody.

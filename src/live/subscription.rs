@@ -40,7 +40,8 @@ pub struct Subscription<E, S = ()> {
     poll: fn(&mut Self, &mut Context<'_>) -> DeliveryPoll<E, S>,
     /// The item to deliver next, as a snapshot.
     held: Option<FeedItem>,
-    /// Whether the last snapshot could not be decoded, so that the next event has to serve as one.
+    /// Whether the last snapshot could not be decoded. If so, the next event has to serve as the
+    /// snapshot.
     lacks_snapshot: bool,
 }
 

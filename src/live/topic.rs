@@ -102,8 +102,9 @@ where
 impl Mesh {
     /// Sends a message to the subscribers of a [`Topic`] on all nodes and clients.
     ///
-    /// It waits only for room in this node's queue, never for a subscriber or another node. The message is
-    /// not part of any commit, so a handler that runs again publishes it again.
+    /// The call waits only for room in this node's queue, never for a subscriber or another node.
+    /// The message is not part of any commit, so a handler that runs again publishes the message
+    /// again.
     ///
     /// # Errors
     /// Returns a [`LiveError`] if the topic's name is invalid, the message is not JSON of at most 256 KiB,

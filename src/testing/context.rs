@@ -23,8 +23,8 @@ use crate::handler::{JobContext, JobError};
 
 /// Returns a builder for a [`JobContext`] with which to unit-test a handler.
 ///
-/// By default, the context describes attempt 1 of 5 of a job with a new id. It has no node, so a handler
-/// cannot enqueue jobs through it. For a handler that does, use
+/// By default, the context describes attempt 1 of 5 of a job with a new id. The context has no
+/// node, so a handler cannot enqueue jobs through it. For a handler that enqueues jobs, use
 /// [`TestMesh::context`](super::TestMesh::context).
 ///
 /// # Examples

@@ -29,7 +29,7 @@ use crate::testing::runtime::sleep_in_real_time;
 /// The maximum number of attempts in one drain. Without it, a job that enqueues itself would loop
 /// forever.
 const DRAIN_ATTEMPTS_MAX: usize = 100_000;
-/// How often an idle driver looks for jobs. Nothing notifies it when one becomes due.
+/// How often an idle driver looks for jobs. Nothing notifies the driver when a job becomes due.
 const POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// The outcome of each attempt that has run.

@@ -161,8 +161,8 @@ impl TestMesh {
 
     /// Returns the node, to pass to the code under test.
     ///
-    /// [`Mesh::outcome`] does not run the job. It waits until a call of [`drain`](Self::drain) has done
-    /// so. Pass code that awaits jobs to [`run_until`](Self::run_until).
+    /// [`Mesh::outcome`] does not run the job. It waits until a call of [`drain`](Self::drain) has
+    /// run the job. If your code awaits jobs, pass that code to [`run_until`](Self::run_until).
     pub fn mesh(&self) -> &Mesh {
         &self.driver.mesh
     }
@@ -202,8 +202,8 @@ impl TestMesh {
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
     /// When a job [calls](Mesh::call) a durable actor, all due messages run while the job waits. If
-    /// a message of that actor fails, the clock advances past its backoff. A job can call a job of
-    /// another type in the same way.
+    /// a message of that actor fails, the clock advances past that message's backoff. A job can
+    /// call a job of another type in the same way.
     ///
     /// # Panics
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
@@ -281,7 +281,8 @@ impl TestMesh {
     /// summary. Arguments are compared as JSON.
     ///
     /// # Panics
-    /// Panics if no job matches, or more than one. The message lists the unfinished jobs of type `J`.
+    /// Panics unless exactly one job matches. The panic message lists the unfinished jobs of type
+    /// `J`.
     pub async fn assert_enqueued<J: Job>(&self, job: &J) -> JobSummary {
         let json =
             |job: &J| serde_json::to_value(job).expect("failed to serialize the job's arguments");

@@ -32,8 +32,8 @@ pub(super) async fn like_a_node<T>(mut work: LocalBoxFuture<'_, T>) -> T {
     let mut local = LocalSet::new();
     let output = local.run_until(work).await;
     if (&mut local).now_or_never().is_none() {
-        // Move unfinished tasks to the test's own `LocalSet`. If there is none, `spawn` panics, and
-        // there is no other way to detect that.
+        // Move unfinished tasks to the test's own `LocalSet`. If the test has no `LocalSet`,
+        // `spawn` panics. Catching the panic is the only way to detect that case.
         drop(catch_unwind(AssertUnwindSafe(|| spawn(local))));
     }
     output

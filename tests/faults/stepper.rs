@@ -88,8 +88,8 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("passes_survive_a_kill_at_any_instruction_of_reporting_progress", || run(&REPORT)),
 ];
 
-/// Tests that only `./tests/run --full` runs. Without its compiler optimisations, they have too
-/// many instructions to single-step.
+/// Tests that only `./tests/run --full` runs. Without that run's compiler optimisations, the tests
+/// have too many instructions to single-step.
 pub(crate) const LONG_TESTS: &[Named<fn()>] = &[
     ("passes_survive_a_kill_at_any_instruction_of_a_full_recovery_scan", || run(&FULL_SCAN)),
     ("passes_survive_a_kill_at_any_instruction_of_joining_as_a_client", || run(&JOIN_CLIENT)),
@@ -104,10 +104,9 @@ pub(crate) const ROLES: &[Named<Role>] = &[
 
 /// Checks the number of cache-line transfers and locked instructions per pass.
 ///
-/// These cache lines move to the worker and back: two lines of the pass's memory slot, one line
-/// that the ring buffer hints of 8 passes share, and one line that the completions of one iteration
-/// share. If only one pass is in flight, it has the line of hints to itself, and needs no line of
-/// completions.
+/// Four cache lines move to the worker and back. Two belong to the pass's memory slot. One holds
+/// the ring buffer hints of 8 passes, and one holds the completions of one iteration. If only one
+/// pass is in flight, that pass has the line of hints to itself, and needs no line of completions.
 fn lines_of_a_pass() {
     let cases = [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)];
     std::thread::scope(|scope| {
@@ -150,8 +149,8 @@ struct Operation {
     prepare: fn(&mut Fixture),
     /// Runs in the victim: joins the host, and returns the operation to single-step.
     victim: fn(&Arc<PassHost>) -> Box<dyn FnOnce()>,
-    /// `must` has the tags of the victim's passes that have to be delivered, and `may` those whose
-    /// delivery is optional.
+    /// `must` has the tags of the victim's passes that have to be delivered. `may` has the tags of
+    /// those whose delivery is optional.
     must: &'static [u64],
     may: &'static [u64],
 }

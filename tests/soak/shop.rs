@@ -191,7 +191,7 @@ async fn old_checkout(OldCheckout { order }: OldCheckout, cx: JobContext) -> Res
     let refund = Enqueue::new(&Refund(order)).limit(format!("refunds/{}", order.number));
     cx.compensate("refund", refund).await?;
     cx.step("pay", call(Action::Pay, order, &cx)).await?;
-    // If the scenario includes a webhook, use a long timeout, so that an outage cannot change the
+    // If the scenario includes a webhook, use a long timeout. An outage then cannot change the
     // outcome that the audit expects.
     let timeout = if order.fate == OrderScenario::Unconfirmed { MINUTE / 12 } else { 60 * MINUTE };
     let webhook = cx.receive::<Confirmed>("webhook", timeout).await?;
@@ -265,7 +265,7 @@ impl Handles<AccountEvent> for OldAccount {
 pub(crate) struct Account {
     pub(crate) cents: u64,
     pub(crate) visits: u64,
-    /// This field must survive a rollback to the old release, which does not know it.
+    /// This field must survive a rollback to the old release, which does not know the field.
     #[serde(default)]
     pub(crate) points: u64,
 }

@@ -156,8 +156,8 @@ impl Outbound {
             if session.progress.borrow().is_stalled(session.now()) {
                 return LinkError::ResponseTimeout;
             }
-            // Wake the writer, so that it closes the stream if it has become idle or its encryption
-            // key is outdated.
+            // Wake the writer. It closes the stream if the stream is idle or the encryption key is
+            // outdated.
             self.queue.wake_writer.notify_one();
         }
     }

@@ -28,7 +28,8 @@ impl Services {
         }
     }
 
-    /// Passes payloads back to their service. Returns `false` if it does not accept [`Unsent`].
+    /// Passes payloads back to their service. Returns `false` if the service does not accept
+    /// [`Unsent`].
     pub(super) fn return_unsent(&self, service: ParcelService, unsent: Unsent) -> bool {
         let Some((_, _, Some(recipient))) = self.0.get(&service) else { return false };
         recipient.do_send(unsent);

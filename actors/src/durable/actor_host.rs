@@ -1,7 +1,7 @@
 //! `ActorHost` schedules the turns of the node's durable actors, by driving a [`Host`].
 //!
-//! It owns their mailboxes, their committed records and the callers that wait on this node. If it dies,
-//! the node stops.
+//! It owns the actors' mailboxes and committed records, and this node's waiting callers. If it
+//! dies, the node stops.
 //!
 //! It receives:
 //!

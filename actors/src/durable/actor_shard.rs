@@ -58,7 +58,7 @@ struct Shared {
 }
 
 impl ActorShard {
-    /// Creates a shard on the current arbiter, which reports to `host`.
+    /// Creates a shard on the current arbiter. The shard reports to `host`.
     pub fn new(setup: Setup, host: Recipient<TurnsRan>) -> Self {
         let executor = executor_for(setup.tenants.clone(), &setup.metrics);
         let (actors, (unreported, long_polls)) =

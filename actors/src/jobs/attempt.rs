@@ -1,8 +1,8 @@
 //! Runs one attempt of a job, and enforces its timeout, its cancellation and the node's lease.
 //!
-//! Timeouts and errors returned by the handler are retried according to the handler's options. A
-//! panic is a permanent failure, as are arguments that cannot be deserialized, because both
-//! indicate a bug.
+//! An attempt that times out or returns an error is retried according to the handler's options. A
+//! panic is a permanent failure, because it indicates a bug. The same applies to arguments that
+//! cannot be deserialized.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -44,8 +44,8 @@ pub struct Polling {
 
 impl Polling {
     fn begin(&self, now: Instant, Serial(serial): Serial) {
-        // `Release` ordering ensures that a thread that reads this serial number also sees that the
-        // previous poll has ended.
+        // With `Release` ordering, any thread that reads this serial number also sees the end of
+        // the previous poll.
         self.serial.store(serial, Ordering::Release);
         self.since_us.store(now.as_micros(), Ordering::Release);
     }

@@ -207,8 +207,8 @@ impl DequeOwner {
                 return Box::pin(async { Err(error) });
             }
         };
-        // If the new jobs displaced others from the deque, release those to the store before the
-        // insert.
+        // If the new jobs displaced others from the deque, release the displaced jobs to the store
+        // before the insert.
         self.dispatch(ctx);
         let (caller, accepted) = oneshot::channel();
         if self.inserts.push(plans, caller) {

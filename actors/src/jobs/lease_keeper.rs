@@ -172,8 +172,8 @@ impl LeaseKeeper {
         });
     }
 
-    /// Lists this node's claims in the store, and compares them with those that its actors hold. An
-    /// audit that fails is repeated at its next regular time.
+    /// Lists this node's claims in the store, and compares them with the claims that the node's
+    /// actors hold. A failed audit is repeated at the next regular time.
     fn audit(&self, generation: Generation, sent_at: Instant, ctx: &FairContext<Self>) {
         let owner = self.owner(generation);
         let list = self.recipients.store.claims_of.call(ClaimsOf { owner });

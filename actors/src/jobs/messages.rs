@@ -49,8 +49,8 @@ pub struct PushSorted {
 #[rtype(result = "()")]
 pub struct ReleasePermits(pub usize);
 
-/// Reserves deque space from `DequeOwner` for a steal from a peer that is known to have work. The
-/// reply is the number of units reserved, which may be 0.
+/// Reserves deque space from `DequeOwner`, in order to steal from a peer that is known to have
+/// work. The reply is the number of units reserved, which may be 0.
 #[derive(Message)]
 #[rtype(result = "usize")]
 pub struct AcquirePermits;
@@ -112,8 +112,8 @@ pub struct Settle {
 #[rtype(result = "()")]
 pub struct ClearDeque;
 
-/// An insert, a claim or a transfer has failed, or the store has reconnected. `LeaseKeeper` renews
-/// the lease early, in case it is lost, and does not skip its next audit.
+/// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may have
+/// been lost, so `LeaseKeeper` renews it early and does not skip the next audit.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RequestFailed;
@@ -421,8 +421,9 @@ pub enum JobEvent {
         /// The jobs that this node leaves to its peers.
         scope: JobScope,
     },
-    /// This node takes the jobs of an earlier [`Quarantined`](Self::Quarantined) event again: they
-    /// succeed here, they fail on the peers too, or no peer can run them.
+    /// This node has resumed taking the jobs of an earlier [`Quarantined`](Self::Quarantined)
+    /// event. That happens if the jobs succeed here, if they fail on the peers too, or if no peer
+    /// can run them.
     QuarantineEnded {
         /// The jobs that this node takes again.
         scope: JobScope,

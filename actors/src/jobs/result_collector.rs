@@ -1,4 +1,4 @@
-//! `ResultCollector` delivers the outcomes of jobs and passes to the callers that wait for them.
+//! `ResultCollector` delivers each outcome of a job or a pass to the callers that wait for it.
 //!
 //! It owns the waiting callers, the subscribers to job events, and an [`Outcomes`] state machine.
 //! It also runs in a process that has passes but no jobs. If it dies, the node stops.

@@ -86,7 +86,8 @@ pub trait HandlerRunner: Send + Sync {
     fn timeout(&self, job: &JobSpec) -> Option<Duration>;
     /// Returns the policy for retrying failed attempts.
     fn retry_policy(&self) -> RetryPolicy;
-    /// Returns the backoff after attempt number `attempt` failed, if it overrides the policy's.
+    /// Returns a custom backoff for the failed attempt number `attempt`. Returns `None` if the
+    /// retry policy's backoff applies.
     fn backoff(&self, _attempt: u32) -> Option<Duration> {
         None
     }

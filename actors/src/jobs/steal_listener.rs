@@ -4,9 +4,9 @@
 //! receives connections, and sends [`Surrender`] and [`Settle`] to the deque owner. For a connection
 //! that carries application traffic, it sends [`Attach`] to the courier. If it dies, the node stops.
 //!
-//! The handshake identifies the stealing node, which must be a live member with the generation
-//! recorded in the member table. Any other node gets an empty offer, without involving the deque
-//! owner. If stealing from this node is disabled, every node gets an empty offer.
+//! The handshake identifies the stealing node. That node must be a live member, and its generation
+//! must match the member table. The listener sends any other node an empty offer, and does not
+//! involve the deque owner. If stealing from this node is disabled, every node gets an empty offer.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -21,7 +21,8 @@ use crate::store::notices::MailSubscription;
 /// the step.
 pub type StepWrite = Shared<BoxFuture<'static, StoreResult<Saved>>>;
 
-/// A function that checks whether the values that would complete a flow's wait can be decoded.
+/// A decode check for a flow's wait. It receives the values that would complete the wait, and fails
+/// if they cannot be decoded.
 pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
 
 /// The steps of an attempt. A job without steps never has a [`FlowState`].

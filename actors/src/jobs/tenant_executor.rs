@@ -53,7 +53,7 @@ use crate::store::messages::StoreRecipient;
 /// The maximum number of recalled attempts that a node remembers, so that it does not count their
 /// starts twice. An attempt is recalled if it is withdrawn from its shard before its first poll.
 ///
-/// The bound is needed because the entry of an attempt that moves to another node is never removed.
+/// The bound is needed because an entry is never removed if its attempt moves to another node.
 const RECALLED_MAX: usize = 4_096;
 
 /// The interval between checks for blocked arbiters while any handler is running.
@@ -213,8 +213,8 @@ impl TenantExecutor {
         });
     }
 
-    /// Logs a handler that blocks its thread. The shard itself cannot log it if the poll never
-    /// returns.
+    /// Logs a handler that blocks its thread. The shard cannot do the logging, because the poll may
+    /// never return.
     fn log_blocked(&self, blocked: &Input) {
         let Input::Blocked { shard, serial } = blocked else { return };
         let Some(HandlerControl { job, .. }) = self.running.get(serial) else { return };

@@ -1,5 +1,5 @@
-//! The backlog that the hub shares with the subscribers of one subject, which may run on any
-//! thread.
+//! The backlog that the hub shares with the subscribers of one subject. The subscribers may run on
+//! any thread.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -120,8 +120,8 @@ impl SubjectFeed {
         state.backlog.leave(&position.cursor);
         state.free_indexes.push(position.index);
         let _waker = state.wakers[position.index].take();
-        // Unlock before the waker is dropped. It may own a task with another subscriber, whose drop
-        // takes this lock.
+        // Unlock before the waker is dropped. The waker may own a task that holds another
+        // subscriber, and dropping that subscriber takes this lock.
         drop(state);
     }
 

@@ -36,7 +36,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 const EVENTS_PER_UNIT: usize = 8;
 
 /// A request to the hub. The channel is unbounded, but quotas bound its length, because each
-/// command holds or releases a share of one.
+/// command holds or releases a share of a quota.
 pub(super) enum HubCommand {
     Subscribe(Subject, Arc<SubjectFeed>, QuotaGuard),
     Unsubscribe(Subject),

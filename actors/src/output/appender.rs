@@ -135,7 +135,7 @@ impl AttemptOutput {
     }
 
     /// Records that the output is stored up to the offset `next`. Returns `true` if the attempt has
-    /// more to store, and so stays in the queue.
+    /// more to store. In that case, the attempt stays in the queue.
     fn confirm(&self, next: u64) -> bool {
         let state = &mut *self.state();
         state.writer.confirm(next);

@@ -60,8 +60,8 @@ impl OutputPoller {
         Self(sender)
     }
 
-    /// Polls a job immediately, and then for as long as the receiver exists. Ignore the receiver's
-    /// initial value, and wait for changes.
+    /// Polls a job immediately, and keeps polling it while the returned receiver exists. The caller
+    /// should ignore the receiver's initial value, and wait for changes.
     ///
     /// # Errors
     /// Fails if the store has stopped.

@@ -81,7 +81,7 @@ struct SingletonRun {
 type Replies = FuturesUnordered<LocalBoxFuture<'static, ()>>;
 
 impl SingletonHost {
-    /// Competes for the singleton until the node drains, and then stops and releases it.
+    /// Competes for the singleton until the node drains. Then stops the singleton and releases it.
     ///
     /// `requests` is closed when this returns. If its sender is dropped first, the node has failed.
     pub(super) async fn run(self, mut requests: mpsc::Receiver<Incoming>) {

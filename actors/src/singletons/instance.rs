@@ -1,4 +1,4 @@
-//! One running instance of a singleton's actor, whose panics are caught.
+//! One running instance of a singleton's actor. The instance catches the actor's panics.
 //!
 //! A panic that occurs while another panic unwinds aborts the process. Panics are therefore caught
 //! separately for polling the actor, for its `stopping` and `stopped` methods, and for its
@@ -55,10 +55,11 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for InboxReader<A> {
 
 /// An actor of any type. No method panics, and neither does dropping it.
 pub trait Instance {
-    /// Runs the actor until it has stopped, or returns the text of its panic.
+    /// Runs the actor until it has stopped. If the actor panics, returns the panic message as the
+    /// error.
     fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Result<(), String>>;
 
-    /// Makes the next poll call the actor's `stopping`, and returns the queued calls to their senders.
+    /// Returns the queued calls to their senders. The next poll then calls the actor's `stopping`.
     fn stop(&mut self);
 
     /// Queues a message. This wakes no task, so poll the actor afterwards.

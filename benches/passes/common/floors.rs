@@ -69,8 +69,8 @@ impl Floors {
 struct Line(AtomicU64);
 
 /// Returns two round-trip times of a cache line: after a sleep, and back to back. Neither thread
-/// executes a pause instruction while it spins, because that takes as long as a transfer between
-/// nearby cores.
+/// executes a pause instruction while it spins, because that instruction takes as long as a
+/// transfer between nearby cores.
 fn line_round_trips_ns() -> (f64, f64) {
     const END: u64 = u64::MAX;
     let (Line(there), Line(back)) = &<(Line, Line)>::default();

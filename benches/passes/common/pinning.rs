@@ -1,6 +1,6 @@
 //! Pins the client and the worker to separate CPUs. Otherwise the scheduler sometimes puts both on
-//! one CPU, and a hardware baseline can then be slower than the result for which it should be a
-//! lower bound.
+//! one CPU. A hardware baseline could then be slower than the measured result, although it should
+//! be a lower bound.
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;

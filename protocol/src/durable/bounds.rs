@@ -7,16 +7,20 @@ use std::time::Duration;
 /// only waiting for their commit.
 pub const TURNS_MAX: usize = 1_024;
 
-/// For this long after a node's start, a lost link or a membership change, a repeated call is
-/// suspected of having caused a crash. At other times, repeated calls share turns with other
-/// messages, because most of them look like repeats only because the caller chose their id.
+/// How long repeated calls are suspected of having caused a crash. The period begins when the node
+/// starts, a link is lost or the membership changes.
+///
+/// At other times, repeated calls share turns with other messages. Most such calls look like
+/// repeats only because the caller chose their id.
 pub const REPEATS_SUSPECTED_FOR: Duration = Duration::from_secs(60);
 
-/// How long a node sends no calls to a peer that has lost, refused or ignored one.
+/// How long a node stops sending calls to a peer after that peer has lost, refused or ignored a
+/// call.
 pub const PEER_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The maximum number of entries in each of two caches: which kinds of message are neither paused
-/// nor under a mesh-wide limit, and which actor states the peers can read.
+/// The maximum number of entries in each of two caches. One cache records which kinds of message
+/// are neither paused nor under a mesh-wide limit. The other records which actor states the peers
+/// can read.
 pub const VERDICTS_MAX: usize = 4_096;
 
 /// The time, in addition to `affinity_wait`, for which a stored message is reserved for the node
@@ -31,16 +35,16 @@ pub const PROBED_FIELDS_MAX: usize = 32;
 /// The maximum number of messages that an actor commits together. More would save little per message.
 pub const TURN_MESSAGES_MAX: usize = 256;
 
-/// The time limit for handling a message that is not the first of its turn. After it, the handler
-/// is dropped so that the earlier messages can commit, and the message becomes the first of the
-/// next turn.
+/// The time limit for handling a message that is not the first of its turn. When the time is up,
+/// the handler is dropped so that the earlier messages can commit. The interrupted message becomes
+/// the first of the next turn.
 pub const FOLLOWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of an actor's state as JSON. Each message decodes it, and each commit writes it.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
 
-/// An actor is evicted from the cache once it has received no message for between this long and
-/// about twice this long.
+/// How long an actor stays in the cache without receiving a message. Eviction can take up to about
+/// twice this long.
 pub const CACHED_IDLE: Duration = Duration::from_secs(300);
 
 /// How long a message is postponed if this node cannot read its actor's state.

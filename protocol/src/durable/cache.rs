@@ -26,8 +26,7 @@ pub struct Cache<T> {
 }
 
 impl<T> Cache<T> {
-    /// Creates a cache that gets an equal share of the node's bounds, which are split among `parts`
-    /// caches.
+    /// Creates one of `parts` caches. Each cache gets an equal share of the node's bounds.
     pub fn new(parts: usize) -> Self {
         let (young, old) = Default::default();
         Self { young, old, young_bytes: 0, young_since: Instant::ZERO, parts }

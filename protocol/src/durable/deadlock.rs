@@ -79,7 +79,8 @@ impl WaitingCalls {
         StateKey { tenant: Tenant::default_tenant(), key: format!("callers {name}").into() }
     }
 
-    /// Decodes the record. A damaged one counts as empty, and its callers add themselves again.
+    /// Decodes the record. A damaged record counts as empty, and the waiting jobs then add their
+    /// calls again.
     pub fn decode(state: &State) -> Self {
         state.record.as_deref().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
     }

@@ -59,7 +59,7 @@ struct UnknownFields {
 }
 
 impl Decoded {
-    /// Decodes a record, or creates the state of an actor without one.
+    /// Decodes a record. If the actor has no record, creates a new state.
     ///
     /// # Errors
     /// Returns the reason why this type cannot read the record.
@@ -125,9 +125,11 @@ impl Decoded {
         self.json.get().len().max(self.record.as_deref().map_or(0, str::len))
     }
 
-    /// Returns a hash of the names of the stored fields that the type ignores, if there are any.
-    /// The hash also covers whether the node that last wrote the state shelved fields, because if
-    /// it did, its code does not know all fields either.
+    /// Returns a hash of the names of the stored fields that the type ignores. Returns `None` if
+    /// there are no such fields.
+    ///
+    /// The hash also covers whether the state's last writer shelved any fields. A node that shelved
+    /// fields does not know all fields either.
     pub fn unknown_fields(&self) -> Option<u64> {
         let UnknownFields { fields, has_shelf, .. } = self.unknown.as_ref()?;
         Some(xxh3_64_with_seed(

@@ -3,7 +3,7 @@
 //!
 //! Such a field was either added by a newer release or removed by this one, and the two cases look
 //! the same. The field is therefore *shelved*: moved out of the state to a separate part of the
-//! record. It is restored for a type that knows it.
+//! record. A type that knows the field gets it back.
 //!
 //! A field that disappears when the state is re-encoded is not necessarily unknown: it may have an
 //! alias, or be skipped when empty. Restoring such a field would resurrect an old value. A field
@@ -354,9 +354,11 @@ pub(super) fn unknown(
     missing.iter().filter(|field| is_ignored(field)).cloned().collect()
 }
 
-/// Finds a field that might have been renamed, in which case the type would reset it to its
-/// default. Returns two names: an `ignored` field of `stored`, and a field that the same object
-/// lacks and that would accept the ignored field's value.
+/// Finds a field that might have been renamed. The type would reset such a field to its default.
+///
+/// Returns the old name and the possible new name. The old name belongs to an `ignored` field of
+/// `stored`. The new name belongs to a field that is missing from the same object and would accept
+/// the old field's value.
 pub(super) fn renamed(
     stored: &RawValue,
     recoded: &RawValue,

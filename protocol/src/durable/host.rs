@@ -242,7 +242,7 @@ impl Host {
         self.busy.values().flat_map(|actor| actor.claims())
     }
 
-    /// Confirms to an audit which claims the host still holds, by removing them from it.
+    /// Removes the claims that the host still holds from `audit`, which confirms them.
     pub fn audit(&mut self, audit: &mut Audit) {
         audit.confirm(&self.claims().collect(), self.opens.in_flight_since());
         self.stranded.audited(self.now, audit.stranded(), self.opens.in_flight_since());
@@ -379,7 +379,7 @@ impl Host {
             Response::NextDue(Ok(upcoming)) => {
                 self.intake.handle_next_due(now, &upcoming, &self.mesh)
             }
-            // The error can be ignored, because the next poll finds any due messages.
+            // It is safe to ignore the error, because the next poll finds any due messages.
             Response::NextDue(Err(_)) => {}
             Response::Route(routed) => self.intake.routed(now, routed.unwrap_or_default()),
         }
@@ -419,7 +419,8 @@ impl Host {
         );
     }
 
-    /// Reports the tenants that still have stored messages, and whose messages exceed their `wait_max`.
+    /// Reports the tenants that still have stored messages, if those messages wait longer than the
+    /// tenant's `wait_max`.
     fn shed(&mut self) {
         let waiting = self.busy.values().filter(|it| it.leader.is_some() || !it.waited.is_zero());
         let late = waiting.filter_map(|it| {

@@ -190,8 +190,8 @@ impl Intake {
             since < IDLE_CLAIM_PAUSE
                 && left.iter().any(|it| it.node == *node && it.due_for >= since)
         });
-        // Do not reroute reserved messages away from a busy node, because that would also move its
-        // ordinary jobs.
+        // Do not reroute reserved messages away from a busy node, because rerouting would also move
+        // that node's ordinary jobs.
         let (mut owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
         owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);

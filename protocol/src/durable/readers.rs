@@ -87,8 +87,8 @@ impl Readers {
         }
     }
 
-    /// Discards a peer's answers that it can read a state, so that it is asked again. Called after
-    /// a frame to that peer was lost or declined.
+    /// Discards a peer's positive answers, so that the peer is asked again whether it can read
+    /// those states. Called after a frame to that peer was lost or declined.
     pub(super) fn invalidate_peer(&mut self, now: Instant, peer: &NodeId) {
         for inquiry in self.0.values_mut() {
             if inquiry.readers.remove(peer) {

@@ -133,8 +133,8 @@ impl Timers {
         }
     }
 
-    /// Removes the timer that sends `message`, and that is overdue by `late`. If the timer repeats,
-    /// reschedules it and returns its next job, with affinity to `node`.
+    /// Removes the timer that sends `message`. `late` is the time by which the timer is overdue. If
+    /// the timer repeats, reschedules it and returns its next job, with affinity to `node`.
     ///
     /// The next job is created before the message is handled, so a failing message cannot stop the
     /// timer. The timer keeps its original schedule, and missed ticks are skipped.
@@ -167,9 +167,9 @@ impl Timers {
         }
     }
 
-    /// Delays the repeating timer that sends `tick`, after its previous message became a dead
-    /// letter through node crashes. Returns the timer's new job, with affinity to `node`, and the
-    /// delay.
+    /// Delays the repeating timer that sends `tick`. Called after the timer's previous message
+    /// became a dead letter through node crashes. Returns the timer's new job and the delay. The
+    /// job has affinity to `node`.
     pub(super) fn delay(&mut self, tick: &JobSpec, node: &NodeId) -> Option<(NewJob, Duration)> {
         let timer = self.0.values_mut().find(|it| it.message() == tick.id)?;
         let TimerEntry::Repeating { message, previous, delays, .. } = timer else { return None };

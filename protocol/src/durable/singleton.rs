@@ -1,9 +1,9 @@
 //! The rules of singletons: actix actors that run on one node of the mesh at a time.
 //!
-//! The store has one [`Holder`] record per singleton, which names the lease under which it runs.
-//! Every node that registers the singleton has a [`Candidate`](candidate::SingletonCandidate), which
-//! replaces that record by compare-and-set. [`Calls`](calls::Calls) routes messages to the node in
-//! the record.
+//! The store has one [`Holder`] record per singleton. The record names the lease under which the
+//! singleton runs. Every node that registers the singleton has a
+//! [`Candidate`](candidate::SingletonCandidate), which replaces that record by compare-and-set.
+//! [`Calls`](calls::Calls) routes messages to the node in the record.
 
 pub mod calls;
 pub mod candidate;

@@ -2,8 +2,8 @@
 //! of. An audit can revoke such claims.
 //!
 //! Reading an actor from the store returns any message that this node has started, even if the
-//! reply to that start was lost. Once two audits have found that the host does not track such a
-//! claim, its attempt can be interrupted at any time, so the host must no longer run it.
+//! reply to that start was lost. Once two audits have found such a claim untracked, the claim's
+//! attempt can be interrupted at any time. The host must then no longer run the message.
 
 use std::collections::VecDeque;
 
@@ -23,8 +23,8 @@ pub(super) struct Stranded {
 }
 
 impl Stranded {
-    /// Records the claims that an audit found untracked. A claim is not abandoned while a read that
-    /// may have started it is in flight.
+    /// Records the claims that an audit found untracked. A claim is not abandoned if a read that is
+    /// still in flight may have started the claim's message.
     pub(super) fn audited(
         &mut self,
         now: Instant,

@@ -1,7 +1,7 @@
 //! One turn of a durable actor: some messages are applied to its decoded state, which is encoded once.
 //!
-//! A failing message might already have changed the state. If it is not the turn's first message,
-//! the turn restarts from the committed state and runs only the earlier messages. The failed
+//! A failing message might already have changed the state. If that message is not the first of its
+//! turn, the turn restarts from the committed state and runs only the earlier messages. The failed
 //! message then becomes the first of the next turn.
 
 use std::any::Any;
@@ -132,7 +132,8 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Begins a turn. `cached` is the actor as an earlier turn left it, whether or not that was committed.
+    /// Begins a turn. `cached` is the actor as an earlier turn left it, whether or not that turn
+    /// was committed.
     pub fn begin(
         (now, unix_ms): (Instant, u64),
         task: TurnTask,

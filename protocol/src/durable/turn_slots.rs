@@ -92,8 +92,8 @@ impl TurnSlots {
         }
     }
 
-    /// Returns `true` if no limit counts `job` individually, so that it can share another message's
-    /// turn slot.
+    /// Returns `true` if no limit counts `job` individually. The job can then share another
+    /// message's turn slot.
     pub(super) fn may_share(&self, job: &JobSpec) -> bool {
         !self.gates.has_limits(&job.handler)
             && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
@@ -120,7 +120,7 @@ impl TurnSlots {
         self.is_below(lane, 1) && lane.limited.as_ref().is_none_or(admits)
     }
 
-    /// Acquires a turn slot and returns `true`, or else queues the actor for
+    /// Tries to acquire a turn slot, and returns `true` on success. Otherwise queues the actor for
     /// [`grant`](Self::grant).
     pub(super) fn request(
         &mut self,

@@ -19,7 +19,7 @@ pub const TENANTS_IDLE_MAX: usize = 4_096;
 /// every claim has to skip each tenant that is at its limit.
 pub const GATES_MAX: usize = 4_096;
 
-/// The longest run time of jobs whose starts and completions are written to the store in batches.
-/// For longer jobs the store would save little, and a job whose start was recorded early would wait
-/// long for its slot. One batch also holds at most this much work.
+/// The maximum run time for batching: up to this run time, jobs' starts and completions are written
+/// to the store in batches. For longer jobs the store would save little, and a job whose start was
+/// recorded early would wait long for its slot. One batch also holds at most this much work.
 pub const BATCH_SERVICE_MAX: Duration = Duration::from_millis(400);

@@ -45,7 +45,8 @@ pub struct ClaimFilter {
     /// Whether a tenant's jobs are taken by age alone, whichever node they were placed on.
     pub by_age: bool,
     /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs that it
-    /// cannot take itself. The set lists the exceptions: lanes whose jobs are left no permits.
+    /// cannot take itself. The set lists the exceptions: the claim leaves no permits to the jobs of
+    /// these lanes.
     pub yields_except: Option<SortedSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
     pub chunked: SortedSet<HandlerName>,
@@ -77,8 +78,8 @@ pub struct NodeGates {
     tenants: GatesOf<Tenant>,
     handlers: GatesOf<HandlerName>,
     queues: GatesOf<Option<QueueName>>,
-    /// The tenants that are deferred in favour of others, each with the highest priority of its
-    /// jobs that may be waiting in the store.
+    /// The tenants that are deferred in favour of others. Each value is the highest priority among
+    /// the tenant's jobs that may be waiting in the store.
     deferred: SortedMap<Tenant, Option<i16>>,
     /// The highest priority of the waiting jobs of tenants whose deferral has ended.
     resumed: Option<i16>,
@@ -174,7 +175,8 @@ impl NodeGates {
     }
 
     /// Records that a job of this priority waits in the store. Returns `true` if a closed gate
-    /// blocks it, in which case [`Self::take_awaited`] reports the priority once the gate opens.
+    /// blocks the job. In that case, [`Self::take_awaited`] reports the priority once the gate
+    /// opens.
     pub fn await_opening(&mut self, tenant: &Tenant, handler: &HandlerName, priority: i16) -> bool {
         // Mark every closed gate, so that the last one to open still reports the job.
         let by_tenant = self.tenants.await_opening(tenant, priority);
@@ -209,8 +211,8 @@ impl NodeGates {
             .chain(self.deferred.keys().map(move |of| tenant(of, Obstacle::OtherTenants)))
     }
 
-    /// Records that a claim is about to skip the [exclusions](Self::exclusions), so the store may
-    /// be left with jobs that wait for any of them. Returns a claim filter in which only the
+    /// Records that a claim is about to skip the [exclusions](Self::exclusions). After that claim,
+    /// the store may hold waiting jobs for any exclusion. Returns a claim filter in which only the
     /// tenants' weights are set.
     pub fn begin_claim(&mut self) -> ClaimFilter {
         self.tenants.await_all();
@@ -490,8 +492,8 @@ pub struct Reserve {
     /// The number of jobs that the node needs to keep its slots busy.
     ///
     /// If only one tenant has jobs of a priority, the claim takes reserved jobs only until it has
-    /// this many jobs, and then ends. If several tenants do, reserved jobs stay in the round robin
-    /// of tenants, because fairness matters more than affinity.
+    /// this many jobs. The claim then ends. If several tenants have jobs of that priority, reserved
+    /// jobs stay in the round robin of tenants, because fairness matters more than affinity.
     pub need: usize,
 }
 

@@ -126,8 +126,8 @@ impl TenantOptions {
     /// Sets the tenant's share of a node relative to other tenants. Must be between 1 and 1,000.
     /// Defaults to 1.
     ///
-    /// While both have work, a tenant with weight 2 gets twice as much time as a tenant with
-    /// weight 1.
+    /// While both tenants have work, a tenant with weight 2 gets twice as much time as a tenant
+    /// with weight 1.
     #[must_use]
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;

@@ -27,7 +27,8 @@ pub struct Overload {
     swept_at: Instant,
 }
 
-/// A period in which all of a tenant's jobs that started had waited longer than its `wait_max`.
+/// A period in which every job that a tenant started had waited longer than the tenant's
+/// `wait_max`.
 #[derive(Clone, Debug)]
 struct LatePeriod {
     since: Instant,
@@ -59,9 +60,9 @@ impl Overload {
     /// [`OVERLOAD_WINDOW`].
     ///
     /// `waits` returns whether a job of the tenant is waiting on this node. `may_wait` returns
-    /// whether one was left in the store and is not known to have started. A job in the store stops
-    /// counting as waiting once the latest queueing delay has passed again, because it should have
-    /// started on some node by then.
+    /// whether a job was left in the store and is not known to have started. Such a job stops
+    /// counting as waiting once the latest queueing delay has passed again. By then, the job should
+    /// have started on some node.
     pub fn refuses(
         &self,
         now: Instant,

@@ -1,9 +1,9 @@
 //! Schedules tenants by deficit round robin over measured time (Shreedhar and Varghese, 1995).
 //!
-//! In each round, a tenant with work gets one quantum of time per unit of weight, which is added to
-//! its balance. A time slice lasts until a quantum is used up or the tenant has no more work, and
-//! the tenant is charged when the slice ends. A tenant that overran its balance in a single poll is
-//! in debt, and is skipped until later quanta have repaid the debt.
+//! In each round, a tenant with work adds one quantum of time per unit of weight to its balance. A
+//! time slice lasts until a quantum is used up or the tenant has no more work. The tenant is
+//! charged when the slice ends. A tenant that overran its balance in a single poll is in debt, and
+//! is skipped until later quanta have repaid the debt.
 //!
 //! A newly active tenant with little work runs right after the current slice, however many tenants
 //! are busy, like a new flow in FQ-CoDel (RFC 8290). Its slice counts against its quantum for the
@@ -103,8 +103,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
     /// afterwards.
     pub fn begin(&mut self) -> Option<(K, Duration)> {
         loop {
-            // New tenants may keep arriving forever, so start a new round once the tenants that
-            // have used up their balance have waited long enough.
+            // New tenants may keep arriving forever. Therefore start a new round once the tenants
+            // with no balance left have waited long enough.
             let have_waited = self.ahead == 0 && self.newcomer_was_last && !self.spent.is_empty();
             if self.rotation.is_empty() && (self.newcomers.is_empty() || have_waited) {
                 self.next_round();
@@ -146,8 +146,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         if self.idle == self.accounts.len() {
             self.forget_idle(|_| false);
         } else if self.idle > TENANTS_IDLE_MAX {
-            // Forget the idle tenants without debt. Being forgotten gains such a tenant at most one
-            // quantum. If too many idle tenants remain, forget those with debts too.
+            // Forget the idle tenants without debt. Such a tenant gains at most one quantum by
+            // being forgotten. If too many idle tenants remain, forget those with debts too.
             self.forget_idle(|account| account.balance_ns < 0);
             if self.idle > TENANTS_IDLE_MAX / 2 {
                 self.forget_idle(|_| false);
@@ -217,8 +217,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
         self.ahead = self.newcomers.len() + 1;
         if !self.newcomers.is_empty() {
-            // While newcomers wait, rounds are too frequent to scan for idle tenants in each. `end`
-            // still bounds the number of idle tenants.
+            // While newcomers wait, rounds are so frequent that a scan for idle tenants in every
+            // round would cost too much. `end` still bounds the number of idle tenants.
             return;
         }
         let (round, quantum_ns) = (self.round, self.quantum_ns);

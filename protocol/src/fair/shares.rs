@@ -6,13 +6,13 @@
 //! when the job ends.
 //!
 //! A new or returning tenant gets the position of the tenant that was served last, plus slightly
-//! less than the cost of one job. It therefore goes before a tenant that floods the node, but gains
-//! nothing by being idle, and a stream of new tenants starves nobody.
+//! less than the cost of one job. The arriving tenant therefore goes before a tenant that floods
+//! the node, but gains nothing by having been idle. A stream of new tenants also starves nobody.
 //!
-//! A running job cannot be preempted, so tenants with long jobs must also *leave room*: they keep
-//! one slot free for each recently active tenant that has no backlog and no long job, up to an
-//! eighth of the slots. A tenant's jobs are assumed to be long until the first of them has
-//! finished.
+//! A running job cannot be preempted, so tenants with long jobs must also *leave room*. They keep
+//! one slot free for each recently active tenant that has no backlog and no long job. Up to an
+//! eighth of the slots are kept free in this way. A tenant's jobs are assumed to be long until the
+//! first of them has finished.
 //!
 //! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
 
@@ -225,7 +225,8 @@ impl Shares {
     }
 
     /// Charges an admitted tenant in advance for a job that goes to the executor. `is_next` is
-    /// false if the job has bypassed queued jobs, whose tenants then keep their positions.
+    /// false if the job has bypassed queued jobs. The tenants of the bypassed jobs then keep their
+    /// positions.
     pub fn start(&mut self, job: JobId, tenant: &Tenant, is_next: bool) {
         self.finish(&job, None);
         let Some(account) = self.accounts.get(tenant) else { return };
@@ -244,8 +245,8 @@ impl Shares {
         self.runs.insert(job, ChargedJob { tenant: tenant.clone(), since: self.now, charged });
     }
 
-    /// Corrects the up-front charge for a job that held its slot for `ran`, or that never ran if
-    /// `ran` is `None`. Does nothing if the charge was already corrected.
+    /// Corrects the up-front charge for a job. `ran` is how long the job held its slot, or `None`
+    /// if the job never ran. Does nothing if the charge was already corrected.
     pub fn finish(&mut self, job: &JobId, ran: Option<Duration>) {
         let Some(ChargedJob { tenant, charged, .. }) = self.runs.remove(job) else { return };
         let smoothed = |known: Option<Duration>, new| known.map_or(new, |known| ewma(known, new));
@@ -262,9 +263,10 @@ impl Shares {
     }
 
     /// Records the tenants that a claim returned jobs for. Each entry has the tenant, its weight,
-    /// and the priority of the further jobs that the store likely holds. Any other tenant with no
-    /// job in the deque is no longer expected to have jobs in the store, unless the claim skipped
-    /// it.
+    /// and the priority of the further jobs that the store likely holds.
+    ///
+    /// If an unlisted tenant has no job in the deque, it is no longer expected to have jobs in the
+    /// store. This does not apply to a tenant that the claim skipped.
     pub fn claimed(
         &mut self,
         tenants: &[(&Tenant, u32, Option<i16>)],

@@ -10,9 +10,9 @@ pub const NOTES_BYTES_MAX: usize = 4 << 20;
 /// wait, the cost of a suspension is negligible.
 pub const RESIDENCY: Duration = Duration::from_millis(100);
 
-/// How long suspension is delayed if a combinator such as `FuturesUnordered` makes it impossible to
-/// see whether a branch awaits something outside a step. The delay is short, because most large
-/// joins have no such branch.
+/// How long suspension is delayed if a combinator such as `FuturesUnordered` hides what the
+/// branches await. A hidden branch might be awaiting something outside a step. The delay is short,
+/// because most large joins have no such branch.
 pub const HIDDEN_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum total size of one job's step results, as JSON. It equals the maximum size of one

@@ -13,8 +13,8 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
-/// An attempt that has lasted this long is suspended at its next wait, so that pausing its queue or
-/// setting a limit affects even a flow that is always busy.
+/// An attempt that has lasted this long is suspended at its next wait. That way, a paused queue or
+/// a new limit affects even a flow that is always busy.
 const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
 
 /// How long the suspension of a sleeping flow is delayed while another branch awaits something
@@ -107,7 +107,7 @@ impl Branch {
         heads.get(self.sources.as_slice()).copied().filter(|head| head.nth != self.nth)
     }
 
-    /// Returns `true` if the wait has skipped its poll and is now first in its line, so that it
+    /// Returns `true` if the wait has skipped its poll and is now first in its line. Such a wait
     /// must poll before the flow is suspended.
     fn must_poll(&self, heads: &Heads<'_>) -> bool {
         self.owes_poll && self.ahead(heads).is_none()
@@ -128,9 +128,8 @@ impl Branch {
         match self.ahead(heads) {
             None => alone,
             Some(head) if head.state == BranchState::Waiting => self.left(now),
-            // The first wait of the line might be stalled in a stream that the handler polls only
-            // after this wait has ended. This wait therefore lets it go first only for a grace
-            // period.
+            // The head of the line might be stalled in a stream that the handler polls only after
+            // this wait has ended. The head therefore has precedence only for a grace period.
             Some(head) => {
                 let grace = HIDDEN_GRACE.saturating_sub(now.saturating_since(head.since));
                 alone.max(grace).min(self.left(now))
@@ -232,8 +231,8 @@ impl Branches {
     }
 
     /// Tries to queue an already stored wait behind another wait for the same signals. Returns
-    /// `true` if it succeeds, in which case the wait can skip its poll. The caller then parks the
-    /// wait until its deadline. The wait is released earlier if it becomes first in line.
+    /// `true` on success. The queued wait can then skip its poll, and the caller parks it until its
+    /// deadline. The wait is released earlier if it becomes first in line.
     pub fn line_up(&mut self, name: &str, sources: &[MailSource]) -> bool {
         let may_skip = self.reopened_wait.as_deref() != Some(name)
             && self.all.values().any(|it| it.sources == sources && it.is_in_line());
@@ -430,8 +429,10 @@ impl Branches {
     }
 
     /// Returns how much longer an idle flow should stay in memory. `limit` is the attempt's
-    /// timeout. A flow stays for lower latency only during a small first part of that timeout, and
-    /// for futures outside its steps only during the first half.
+    /// timeout.
+    ///
+    /// Staying to reduce latency is allowed only during a small first part of that timeout. Staying
+    /// for futures outside the flow's steps is allowed only during the first half.
     pub(super) fn idle_timeout(
         &self,
         now: Instant,

@@ -1,5 +1,5 @@
-//! Caches the steps of recently resumed flows, so that the node reads only their
-//! [changes](crate::store::flows::resume) next time.
+//! Caches the steps of recently resumed flows. When such a flow resumes again, the node reads only
+//! the [changes](crate::store::flows::resume).
 //!
 //! The cache holds only data read from the store, never an attempt's own writes.
 

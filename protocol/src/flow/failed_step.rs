@@ -37,8 +37,8 @@ impl FailedStep {
 
     /// Returns the step at which a job has stopped, if its last attempt names one.
     pub fn of(job: &JobSummary, attempts: &[AttemptRecord]) -> Option<Self> {
-        // A cancelled job counts only if it has an error. A flow that recovered from its failure
-        // and was then cancelled during a wait has none.
+        // A cancelled job counts only if it has an error. A flow has no error if it recovered from
+        // its failure and was then cancelled during a wait.
         let has_stopped = matches!(job.state, JobState::Failed | JobState::Dead)
             || job.state == JobState::Cancelled && job.error.is_some();
         let last = attempts.last().filter(|_| has_stopped)?;

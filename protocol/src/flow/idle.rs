@@ -26,8 +26,8 @@ pub struct Idle {
 pub struct ResidencyPlan {
     /// How long the flow waits for an event.
     pub timeout: Duration,
-    /// Set if the flow should release its slot while idle. The value is how long it later waits for
-    /// a new slot.
+    /// Set if the flow should release its slot while idle. The value is how long the flow later
+    /// waits for a new slot.
     pub slot_timeout: Option<Duration>,
     /// Whether the flow stays in memory even if it cannot release its slot.
     pub may_keep_slot: bool,

@@ -30,9 +30,9 @@ use crate::time::{Instant, micros};
 /// The name of the step that holds the deadline of a flow.
 pub const DEADLINE_STEP: &str = "(deadline)";
 
-/// The first rank (position in the replay order) for results whose order the flow's notes do not
-/// record. They are replayed after the results with a recorded order, in the order in which they
-/// were stored.
+/// The first rank (position in the replay order) for results whose order is not in the flow's
+/// notes. These results are replayed after those with a recorded order. Among themselves, they keep
+/// the order in which they were stored.
 const UNNOTED: u64 = 1 << 32;
 /// The first rank for sleeps that have ended since the last attempt. They are replayed after all
 /// results, unless they are [ordered as missed events](Journal::expect).
@@ -80,8 +80,8 @@ pub enum FlowStop {
     Postponed,
     /// The deadline of the flow has passed.
     Deadline,
-    /// A step has met an error that is not a failure of its work, and that the handler must not
-    /// mistake for one.
+    /// A step has met an error that is not a failure of its work. The handler must not mistake the
+    /// error for such a failure.
     Fault(Fault, String),
     /// The job has been cancelled.
     Cancelled,
@@ -149,11 +149,11 @@ pub struct Journal {
     /// The steps that an earlier attempt started after its handler had received a failure. Each is
     /// removed when the handler reaches it again.
     unreached: SortedSet<Arc<str>>,
-    /// The wait's name and the error, if a signal fails to decode although an earlier attempt may
-    /// have accepted it.
+    /// Set if a signal fails to decode, although an earlier attempt may have accepted it. Holds the
+    /// wait's name and the error.
     doubt: Option<(Arc<str>, String)>,
-    /// The name of the wait from `doubt`, if the replay was stopped because of it and a manual
-    /// retry should let the handler continue past it.
+    /// The name of the wait from `doubt`. Set if that wait has stopped the replay, and a manual
+    /// retry should let the handler continue past the wait.
     overruled: Option<Arc<str>>,
     unsent: UnsentNotes,
     observed_failures: ObservedFailures,
@@ -319,9 +319,9 @@ impl Journal {
         Ok(())
     }
 
-    /// If the event of a newly entered sleep or wait might have happened already, queues the step
-    /// so that such missed events are delivered in order. `sources` lists the mailbox sources that
-    /// might be ready.
+    /// Queues a newly entered sleep or wait if its event might have happened already. Queueing
+    /// ensures that such missed events are delivered in order. `sources` lists the mailbox sources
+    /// that might be ready.
     pub fn expect(&mut self, name: &str, sources: Vec<MailSource>, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
         let is_overdue = match self.steps.get(name) {

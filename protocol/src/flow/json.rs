@@ -1,7 +1,8 @@
 //! Detects values that a round trip through JSON would change.
 //!
-//! JSON writes `Some(())`, `Some(None)` and `Some(f64::NAN)` as `null`, which reads back as `None`. The
-//! types need not implement `PartialEq`, so the check counts each `Some` before and afterwards.
+//! JSON writes `Some(())`, `Some(None)` and `Some(f64::NAN)` as `null`, which reads back as `None`.
+//! The types need not implement `PartialEq`, so the check counts each `Some` before and after the
+//! round trip.
 
 use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};

@@ -101,8 +101,8 @@ impl MissedEvents {
         })
     }
 
-    /// Records that this event is delivered to a step. If it is a signal, it is removed. Other
-    /// events remain available to further steps.
+    /// Records that this event is delivered to a step. A delivered signal is removed. Other events
+    /// remain available to further steps.
     pub(super) fn pass(&mut self, now: Instant, expected: &Expected, moment: Moment) {
         self.latest = Some((self.latest.map_or(moment.0, |(ms, _)| ms.max(moment.0)), now));
         for source in expected.sources.iter().filter(|it| it.signal_name().is_some()) {

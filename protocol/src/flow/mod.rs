@@ -11,8 +11,9 @@
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
 //!   steps (`idle.rs`).
 //!
-//! The [mailbox](crate::store::flows::mailbox) has the rules for signals, children and compensations, and
-//! [runs](crate::store::flows::runs) those for continuing and rewinding.
+//! The [mailbox](crate::store::flows::mailbox) module has the rules for signals, children and
+//! compensations. The [runs](crate::store::flows::runs) module has the rules for continuing and
+//! rewinding.
 
 pub mod bounds;
 mod branches;

@@ -88,7 +88,8 @@ pub(super) enum Note {
     Rejected(Arc<str>),
     /// The failures of this step are forgotten.
     Retried(Arc<str>),
-    /// The result of this step is deleted. `malformed` is the answer of a wait that did not decode.
+    /// The result of this step is deleted. If the step is a wait whose answer did not decode,
+    /// `malformed` holds that answer.
     Reopened { step: Arc<str>, malformed: Option<Arc<str>> },
     /// The signal of this wait did not decode, and that ended an attempt.
     Unhandled(Arc<str>),
@@ -121,15 +122,15 @@ pub(super) struct NoteHistory {
     pub(super) ranks: SortedMap<Arc<str>, u64>,
     pub(super) failures: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) malformed: SortedMap<Arc<str>, Arc<str>>,
-    /// For each step whose failure the handler observed, the step that it started next.
+    /// Maps each step with an observed failure to the step that the handler started next.
     pub(super) followers: SortedMap<Arc<str>, Arc<str>>,
     /// For each enclosing step, the first position at which its nested steps are stored.
     pub(super) enclosures: SortedMap<Arc<str>, usize>,
     pub(super) rejected: SortedSet<Arc<str>>,
     /// The position of the last `Unhandled` note of each wait.
     pub(super) unhandled: SortedMap<Arc<str>, usize>,
-    /// For each undoable step without a result, the positions of the batches that record a start of
-    /// its work with no return.
+    /// Maps each undoable step without a result to positions of batches. Each of those batches
+    /// records a start of the step's work that has no matching return.
     pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
     /// Whether a batch has a form that this release does not know.
     pub(super) is_unreadable: bool,

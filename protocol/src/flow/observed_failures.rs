@@ -1,15 +1,15 @@
 //! Finds the failures that have caused an error of the handler.
 //!
 //! An *observed failure* is any failure that the handler received and might have turned into its
-//! own error. A failure that is blamed for the error is retried, and retrying one that the handler
-//! has already handled could, for example, pay twice. An observed failure is therefore blamed only
+//! own error. A failure that is blamed for the error is retried. Retrying an already handled
+//! failure could, for example, make a payment twice. An observed failure is therefore blamed only
 //! if:
 //!
 //! - the handler's error is that same failure, or was created directly after it;
 //! - or the handler has reached no step since the failure;
-//! - or neither rule finds a cause, and it is the latest failure that the error's message quotes.
-//!   If it is a step's failure, the handler must also have formatted it just before creating the
-//!   error, because unrelated errors often have the same text.
+//! - or neither rule finds a cause, and the failure is the latest one that the error's message
+//!   quotes. For a step's failure, the handler must also have formatted that failure just before
+//!   creating the error, because unrelated errors often have the same text.
 
 use std::sync::Arc;
 

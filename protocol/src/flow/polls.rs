@@ -23,7 +23,7 @@ pub const FIRST_POLL_DELAY: Duration = Duration::from_millis(80);
 /// that time comes, the job simply resumes waiting.
 pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
-/// Tracks the mailbox sources that an attempt knows are not ready, by their
+/// Tracks the mailbox sources that an attempt knows are not ready. Sources are identified by their
 /// [digests](MailSource::digest).
 #[derive(Debug, Default)]
 pub struct WaitPolls {

@@ -14,8 +14,8 @@ const UNDECODABLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// dozen nodes.
 const UNDECODABLE_SERIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Replaces [`UNDECODABLE_TIMEOUT`] for an undecodable signal, starting when a decodable signal is
-/// queued behind it. That signal is probably a correction.
+/// Replaces [`UNDECODABLE_TIMEOUT`] for an undecodable signal. The timeout starts when a decodable
+/// signal is queued behind the undecodable one. The later signal is probably a correction.
 const UNDECODABLE_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const PREFIX: &str = "(undecodable at step ";

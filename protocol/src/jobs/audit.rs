@@ -1,4 +1,4 @@
-//! The comparison of the claims that the store lists for a node with the jobs that the node holds.
+//! Compares the store's list of a node's claims with the jobs that the node holds.
 //!
 //! An [`Audit`] begins with the store's list of the claims, and visits the deque, the executor and
 //! `ActorHost` in turn. Each removes from the list the jobs that it holds. Jobs move between them

@@ -20,8 +20,8 @@ pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 /// The amount of work that a node claims in advance, regardless of the deque's configured capacity.
 ///
 /// With short jobs, a deque of fixed size would be empty before the next claim is committed. This
-/// much work outlasts a commit on a slow disk, yet is so little that an idle node could not have
-/// run the jobs much sooner.
+/// much work outlasts a commit on a slow disk. The amount is still so small that an idle node could
+/// not have run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
 /// The upper limit on the configured capacity of a deque. The length is reported to peers as a
@@ -44,12 +44,13 @@ pub const OFFER_INLINE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const ASK_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// The maximum number of jobs in an enqueued batch. It is also the number of in-flight inserts that
-/// all tenants share, beyond which callers are told to retry. 65,536 jobs of 1 KiB hold 64 MiB of
-/// memory while they wait for the store.
+/// all tenants share. Beyond that number, callers are told to retry. 65,536 jobs of 1 KiB hold 64
+/// MiB of memory while they wait for the store.
 pub const INSERTS_MAX: usize = 1 << 16;
 
-/// The number of in-flight inserts that a tenant may have regardless of other tenants. It keeps the
-/// tenant from being rejected while another stores a full batch, which takes about a second.
+/// The number of in-flight inserts that a tenant may have regardless of other tenants. This share
+/// keeps the tenant's jobs from being rejected while another tenant stores a full batch, which
+/// takes about a second.
 pub const INSERTS_SHARE_MIN: usize = INSERTS_MAX / 64;
 
 /// The maximum total number of in-flight inserts: one batch of the maximum size, plus the minimum
@@ -66,19 +67,19 @@ pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 /// transactions that send a notification.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 
-/// The default of `affinity_wait`. It is long enough to route a job, nudge the owner of its routing
-/// key and let that node claim it, even on a distant database. It also allows for the wait for a
+/// The default of `affinity_wait`. It is long enough to route a job, nudge the owner of the routing
+/// key and let that owner claim the job, even on a distant database. It also covers the wait for a
 /// slot on a half-loaded node with short jobs.
 pub const AFFINITY_WAIT: Duration = Duration::from_millis(50);
 
-/// The minimum time that a job whose start was committed in advance waits for a free slot before
-/// that start is undone. This is over ten times the expected wait for short jobs, to allow for busy
-/// CPUs, but still feels immediate to a person.
+/// The minimum time that a job waits for a free slot if its start was committed in advance. Only
+/// then can the start be undone. This is over ten times the expected wait for short jobs, to allow
+/// for busy CPUs, but still feels immediate to a person.
 pub const STARTED_AHEAD_WAIT: Duration = Duration::from_millis(250);
 
-/// The longest time that a job suspected of crashing a node holds back other jobs. The limit
-/// applies once while it waits to run alone, and again while it runs. Most jobs that kill their
-/// process do so immediately, so waiting longer would cost more than it reveals.
+/// The longest time that a crash suspect holds back other jobs. The limit applies once while the
+/// suspect waits to run alone, and again while the suspect runs. Most jobs that kill their process
+/// do so immediately, so waiting longer would cost more than it reveals.
 pub const EXCLUSIVE_RUN_MAX: Duration = Duration::from_secs(5);
 
 /// The longest total time that a job waits for the exclusive runs of crash suspects, however many
@@ -141,9 +142,9 @@ const _: () = assert!(
     "an offer fits a frame: a named job is an id, a token and a tag"
 );
 
-/// The maximum number of claims that a node remembers from one audit to the next because the store
-/// lists them but the node does not hold them. Any others are handled by later audits, once these
-/// have been recovered.
+/// The maximum number of untracked claims that a node remembers from one audit to the next. A claim
+/// is untracked if the store lists it but the node does not hold it. Later audits handle any
+/// further claims, once the remembered ones have been recovered.
 pub const ORPHANS_MAX: usize = 4_096;
 
 /// The maximum number of jobs in one call of a batch handler. It equals the size of the largest

@@ -11,17 +11,18 @@
 //! one commit, even on a node with few slots.
 //!
 //! A job that is started early can no longer be stolen, does not yield to a higher priority, and
-//! shows as running before it runs. So no job is started early if the gain would be small, that is,
-//! if jobs last more than [`AHEAD_GAIN`] times as long as committing a start. Nor is a job started
-//! early before those times have been measured.
+//! shows as running before it runs. So no job is started early if the gain would be small. The gain
+//! is small if jobs last more than [`AHEAD_GAIN`] times as long as committing a start. Nor is a job
+//! started early before both durations have been measured.
 //!
 //! Under a backlog, credits are granted in batches so that many starts share one round trip to the
-//! store. The executor takes up to two extra jobs per slot. It refills this surplus only when it
+//! store. The executor takes up to two extra jobs per slot. This surplus is refilled only when it
 //! has fallen to the number of jobs that finish during one start commit.
 //!
-//! A backlog is assumed if the slots are busy and a job that arrived since the last refill had
-//! already waited for one job duration, and at least for [`WORK_AHEAD`]. Very short jobs may never
-//! wait that long, so a backlog is also assumed if the executor holds several jobs per slot.
+//! A backlog is assumed if the slots are busy and a job has arrived since the last refill after a
+//! long wait. A wait is long if it lasted one job duration, and at least [`WORK_AHEAD`]. Very short
+//! jobs may never wait that long, so a backlog is also assumed if the executor holds several jobs
+//! per slot.
 
 use std::time::Duration;
 
@@ -89,7 +90,8 @@ impl CreditLine {
         }
     }
 
-    /// Returns the additional credits to give out, while the executor has `in_hand` jobs.
+    /// Returns the additional credits to give out. `in_hand` is the number of jobs that the
+    /// executor has.
     pub fn grant(&mut self, in_hand: usize) -> usize {
         let is_due = std::mem::take(&mut self.is_refill_due);
         if self.is_batching && !is_due && self.granted > self.slots + self.refill_mark() {
@@ -212,8 +214,8 @@ impl CreditLine {
             .jobs_within(time)
     }
 
-    /// Returns how long a job that was started ahead may wait for a slot before its start is undone:
-    /// three job durations, plus two for the jobs ahead of it in a batch.
+    /// Returns how long a job may wait for a slot if it was started ahead. After that, its start is
+    /// undone. The time is three job durations, plus two more for the earlier jobs in a batch.
     pub fn ahead_wait(&self) -> Duration {
         let service = Duration::from_micros(self.service_us);
         let wait = match self.is_batching {

@@ -1,7 +1,7 @@
 //! The sequence of a node's graceful shutdown.
 //!
-//! 1. The node stops stealing and releases the jobs in its deque. It rejects new jobs, except those
-//!    that its own handlers enqueue, which it stores for other nodes.
+//! 1. The node stops stealing and releases the jobs in its deque. It accepts new jobs only from its
+//!    own handlers, and stores those jobs for other nodes.
 //! 2. Running handlers have until the deadline to return, and are then dropped. Running passes get
 //!    the remaining time.
 //! 3. The node stops renewing its lease and ends it locally. From here on no handler is polled and

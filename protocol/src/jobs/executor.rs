@@ -21,8 +21,8 @@
 //! their place.
 //!
 //! Job duration is estimated from finished jobs. When long jobs follow short ones, the estimate is
-//! too low, and more jobs are started than can run soon. The extra starts are undone, so that other
-//! nodes can take those jobs, and they are not mistaken for jobs that ran.
+//! too low, and more jobs are started than can run soon. The extra starts are undone. Other nodes
+//! can then take those jobs, and the jobs are not mistaken for ones that ran.
 //!
 //! Invariant: a handler runs only after the store has confirmed its start. At most `slots` handlers
 //! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled, or flows
@@ -124,10 +124,10 @@ enum JobPhase {
     Running {
         since: Instant,
         shard: usize,
-        /// Whether the job counts against the slots. It does not while another job blocks its
-        /// shard.
+        /// Whether the job counts against the slots. This is `false` while another job blocks this
+        /// job's shard.
         has_slot: bool,
-        /// Whether the store no longer has the job's claim, so that the handler was cancelled.
+        /// Whether the handler was cancelled because the store no longer has the job's claim.
         is_disowned: bool,
     },
     Recording {
@@ -257,8 +257,8 @@ impl Executor {
         self.credits.granted()
     }
 
-    /// Returns `true` if a handler is running, or if a job's start was already requested, so that
-    /// it will run even while starts are paused.
+    /// Returns `true` if a handler is running, or if a job's start was already requested. Such a
+    /// job will run even while starts are paused.
     pub fn is_busy(&self) -> bool {
         self.jobs.values().any(|held| {
             matches!(
@@ -273,7 +273,7 @@ impl Executor {
         self.exclusive_runs.is_active()
     }
 
-    /// Confirms to an audit the claims that this executor holds. Also records in it the running
+    /// Updates an audit: confirms the claims that this executor holds, and records the running
     /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
         let held: SortedSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
@@ -613,8 +613,8 @@ impl Executor {
         (self.running, self.in_hand, self.began_at) = (self.running + 1, self.in_hand + 1, now);
         let job = held.job.clone();
         self.credits.take_again(1);
-        // This reports that the flow had left its slot, which the dispatcher must learn before it
-        // sees `Resumed`.
+        // Granting credits also reports that the flow had left its slot. The dispatcher must get
+        // that report before `Resumed`.
         self.grant_credits();
         self.report(ExecutorReport::Resumed(job));
         self.effects.push_back(Effect::Slot { serial, is_granted: true });
@@ -681,8 +681,8 @@ impl Executor {
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);
         if held.job.permit == Permit::Scarce {
-            // Another job is waiting for this job's permit. Have a credit ready for it, and also
-            // keep the slot for it if this job was urgent.
+            // A successor is waiting for this job's permit, so have a credit ready. If this job was
+            // urgent, also keep its slot for the successor.
             self.credits.refill();
             if held.is_urgent && !self.closed {
                 self.kept.keep(now, ran);
@@ -921,9 +921,9 @@ impl Executor {
         Some(since.min()? + self.credits.ahead_wait())
     }
 
-    /// Returns the time at which the jobs, if they are still running, prove that the estimated job
-    /// duration is too short. Thieves rely on the estimate, so until it is corrected they do not
-    /// steal this node's queued jobs.
+    /// Returns the time at which the estimated job duration proves too short, if the current jobs
+    /// are still running then. Thieves rely on the estimate, and do not steal this node's queued
+    /// jobs until the estimate is corrected.
     fn outlasted_at(&self) -> Option<Instant> {
         let is_short = (1..micros(STARTED_AHEAD_WAIT) / 2).contains(&self.credits.service_us());
         // If jobs are waiting in the executor, the estimate is corrected when their wait times out.
@@ -993,7 +993,8 @@ impl Executor {
         self.effects.push_back(Effect::Unstart { serial, generation, claim, due_for });
     }
 
-    /// Forgets a job that is in the store again, and lets the dispatcher claim it if it can run here.
+    /// Forgets a job that is in the store again. If the job can run here, lets the dispatcher claim
+    /// it.
     fn returned(&mut self, serial: Serial) {
         if let Some(TrackedJob { job, .. }) = self.jobs.get(&serial)
             && self.config.policies.contains_key(&job.spec.handler)
@@ -1066,8 +1067,8 @@ impl Executor {
 
     // Bookkeeping for jobs that have left.
 
-    /// Returns a job's credit and reports it to the dispatcher as having left. `ran` is its slot
-    /// time, or `None` if it never ran.
+    /// Takes back a job's credit, and reports to the dispatcher that the job has left. `ran` is the
+    /// job's slot time, or `None` if it never ran.
     fn leave(&mut self, serial: Serial, ran: Option<Duration>) {
         if self.residents.remove(serial) {
             return;
@@ -1192,9 +1193,9 @@ fn is_last_attempt(job: &ClaimedJob) -> bool {
     job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
 }
 
-/// Whether a completion can be held back for a batch. It cannot if the job has a serial, debounce
-/// or unique key, or a scarce permit, because those block other jobs until the completion is
-/// recorded.
+/// Whether it is safe to hold back a completion for a batch. Returns `false` if the job has a
+/// serial, debounce or unique key, or a scarce permit. Such keys and permits block other jobs until
+/// the completion is recorded.
 fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
     let has_key = job.spec.terms.is_exclusive() || job.spec.terms.unique.is_some();
     matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })

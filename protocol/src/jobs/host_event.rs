@@ -1,5 +1,5 @@
-//! The events that the dispatcher forwards to the host of durable actors, which claims and runs
-//! their messages itself.
+//! The events that the dispatcher forwards to the host of durable actors. The host itself claims
+//! and runs the actors' messages.
 
 use std::sync::Arc;
 

@@ -24,8 +24,8 @@ pub enum Notice {
         /// listeners, and varies between announcements.
         ticket: u64,
     },
-    /// Whether the store's announcements reach this node. They do not reach it behind a connection
-    /// pooler, or while the connection is down.
+    /// Whether the store's announcements reach this node. Announcements do not arrive behind a
+    /// connection pooler, or while the connection is down.
     Listening(bool),
     /// Another process has sent a hint through the store.
     Hint(NodeId, Hint),

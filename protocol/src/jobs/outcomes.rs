@@ -44,8 +44,8 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 
-/// The minimum interval between the notifications that tell other nodes that jobs which they
-/// accepted have finished. The first notification is sent at once, because a caller may be waiting
+/// The minimum interval between notifications of finished jobs. Each notification goes to the node
+/// that accepted the jobs. The first notification is sent at once, because a caller may be waiting
 /// for it.
 const NOTIFY_ORIGINS_EVERY: Duration = Duration::from_millis(2);
 
@@ -116,7 +116,8 @@ pub enum Effect {
         /// The reply.
         answer: AwaitReply,
     },
-    /// Look these jobs up in the store; [`Input::LookedUp`] is the answer. One is in flight at a time.
+    /// Look these jobs up in the store; [`Input::LookedUp`] is the answer. Only one lookup is in
+    /// flight at a time.
     LookUp {
         /// The jobs, at most [`LOOKUP_JOBS_MAX`](super::bounds::LOOKUP_JOBS_MAX).
         jobs: Vec<JobId>,
@@ -250,9 +251,9 @@ impl Outcomes {
         }
     }
 
-    /// Records that `watcher` wants to be notified when these jobs finish, and notifies it at once
-    /// of those that already have. Jobs that did not succeed stay watched, because they may run
-    /// again.
+    /// Records that `watcher` wants to be notified when these jobs finish. If some have already
+    /// finished, notifies `watcher` of those at once. Jobs that did not succeed stay watched,
+    /// because they may run again.
     fn watched(&mut self, now: Instant, watcher: NodeId, mut jobs: Vec<JobId>) {
         for job in jobs.iter().filter(|job| self.recent.get(**job).is_none()) {
             self.watchers.add(now, *job, &watcher);
@@ -363,8 +364,8 @@ impl Outcomes {
         self.look_up();
     }
 
-    /// Handles a cancellation. Notifies the nodes that run the jobs, so that they learn of it
-    /// before their next regular lease renewal.
+    /// Handles a cancellation. Notifies the nodes that run the jobs, so that those nodes learn of
+    /// the cancellation before their next regular lease renewal.
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
@@ -388,7 +389,8 @@ impl Outcomes {
     }
 
     /// Replies to the callers that were waiting for `job` when the lookup was sent. A later caller
-    /// may have enqueued or retried the job since it was read, and so waits for the next lookup.
+    /// waits for the next lookup, because that caller may have enqueued or retried the job after
+    /// the read.
     fn answer_earlier(&mut self, job: JobId, answer: &AwaitReply) {
         let Some(waiters) = self.waiting.get_mut(&job) else { return };
         let late: Vec<_> = waiters.extract_if(.., |waiter| self.late.contains(waiter)).collect();

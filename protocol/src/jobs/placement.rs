@@ -146,7 +146,8 @@ impl JobPlacement {
         self.hosted = handlers;
     }
 
-    /// Returns `true` if `job` is for an actor, and so does not wait behind this node's jobs.
+    /// Returns `true` if `job` is for an actor. Such a job does not wait behind this node's
+    /// ordinary jobs.
     fn is_for_actor(&self, job: &JobSpec) -> bool {
         job.is_message()
             && (self.hosted.contains(&job.handler) || !self.runners.here().contains(&job.handler))
@@ -248,8 +249,8 @@ impl JobPlacement {
         self.rng.choice(others).unwrap_or(&self.me).clone()
     }
 
-    /// Returns `true` if this node owns the job's routing key or, if the job has none, accepted the
-    /// job.
+    /// Returns `true` if this node owns the job's routing key. For a job without a routing key,
+    /// returns `true` if this node accepted the job.
     pub fn owns(&self, job: &JobSpec) -> bool {
         self.owner_of(job) == Some(&self.me)
     }

@@ -7,22 +7,22 @@
 //! A claim is *short* if it returns fewer jobs than requested. After a short claim, the store
 //! counts as empty until one of these happens:
 //!
-//! - A nudge reports that the store has jobs, or will have at a given time.
+//! - A nudge reports that the store has jobs now, or will have jobs at a given time.
 //! - The poll timer fires, in case a nudge was lost. A node without room then sends only a
-//!   read-only *due check* (`NextDue`), which finds urgent jobs and other tenants' jobs that would
-//!   otherwise wait behind its full deque.
+//!   read-only *due check* (`NextDue`). The check finds urgent jobs and other tenants' jobs, which
+//!   would otherwise wait behind the node's full deque.
 //!
 //! Nodes with the same handlers form a *group*, and only one of them, the *poller*, polls at the
 //! configured interval ([`Roles`]). A node wakes its group (`wakes.rs`) when the store may hold
-//! jobs that it does not take itself: its claim came back full, failed or excluded some jobs, or it
-//! has no room for due jobs.
+//! jobs that the node does not take itself. That is the case if the node's claim came back full,
+//! failed or excluded some jobs, or if the node has no room for due jobs.
 //!
 //! Each announcement ([`Notice::Announced`]) picks one member of the group, which then polls quickly
 //! during a *window* to find the unannounced jobs that may follow. If announcements do not reach
 //! the poller, it polls more often, and opens a window whenever it finds jobs.
 //!
-//! No wake-up is lost. A nudge that arrives during a claim stays pending after it, and a nudge that
-//! finds no room leaves the store marked as not empty.
+//! No wake-up is lost. A nudge that arrives during a claim stays pending after that claim. If a
+//! nudge finds no room, the store stays marked as not empty.
 
 mod wakes;
 
@@ -45,7 +45,8 @@ use crate::time::Instant;
 /// [`ANNOUNCE_EVERY`], and the rest of the time lets the last of their transactions commit.
 pub const FAST_POLL_WINDOW: Duration = ANNOUNCE_EVERY.saturating_add(Duration::from_millis(60));
 
-/// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of it on average.
+/// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of this interval on
+/// average.
 const FAST_POLL: Duration = Duration::from_millis(8);
 
 /// The longest poll interval of a group's poller while announcements do not reach it.
@@ -62,8 +63,8 @@ const RETRY_HEAD_START: Duration = Duration::from_millis(100);
 /// The backoff after a failed claim. It doubles with each further failure.
 const CLAIM_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The upper limit on [`CLAIM_BACKOFF`], and so the longest time that it takes to notice that the
-/// store is available again.
+/// The upper limit on [`CLAIM_BACKOFF`]. A node therefore notices within this time that the store
+/// is available again.
 const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The number of polls for which the store's next due time is cached. Caching is safe because a job
@@ -102,7 +103,7 @@ pub(crate) struct ClaimTrigger {
     pub(crate) priority: Option<i16>,
     /// Whether a due job was reported, which some member of the group has to take.
     has_job: bool,
-    /// Whether the last claim was small and came back full, so that another claim is needed to show
+    /// Whether the last claim was small and came back full. If so, another claim is needed to show
     /// whether there is a backlog.
     pub(crate) is_probe: bool,
 }
@@ -291,8 +292,8 @@ impl ClaimPoller {
         self.trigger.take().unwrap_or_default()
     }
 
-    /// Remembers that a due job was reported, so that the node claims again, or wakes its peers if
-    /// it has no room.
+    /// Remembers that a due job was reported, so that the node claims again. If the node has no
+    /// room, it wakes its peers instead.
     pub(crate) fn keep_report(&mut self, trigger: ClaimTrigger) {
         if trigger.has_job {
             self.changed(None).has_job = true;

@@ -1,4 +1,4 @@
-//! Stops a node from taking jobs that fail on it but succeed on its peers.
+//! Stops a node from taking jobs that fail on that node but succeed on its peers.
 //!
 //! A node that fails quickly is always idle, so it would otherwise get most of the jobs and use up
 //! their attempts. Its own results cannot tell a broken node from bad jobs, so it runs an experiment,
@@ -7,9 +7,10 @@
 //! 1. A trial begins when [`TRIAL_FAILURES`] of the last [`TRIAL_WINDOW`] attempts of a [`JobScope`] have
 //!    failed. The node asks a sample of its peers how their attempts in that scope went, and keeps
 //!    asking.
-//! 2. Unless most of the peers that answer fail about as often, the node *diverts* the scope: it
-//!    leaves those jobs to its peers, whose results on the same jobs can then be compared with its
-//!    own. It still takes an occasional job, a *probe*, at exponentially growing intervals.
+//! 2. The node *diverts* the scope, unless most of the answering peers fail about as often.
+//!    Diverting leaves those jobs to the peers, so that the node can compare their results on the
+//!    same jobs with its own. The node still takes an occasional job, a *probe*, at exponentially
+//!    growing intervals.
 //! 3. If the peers succeed while [`TRIAL_PROBES`] probes in a row fail, the node reports that it is *quarantined*.
 //! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes, or once no job has failed for
 //!    [`TRIAL_EVIDENCE_AGE_MAX`].
@@ -46,8 +47,8 @@ pub const TRIAL_FAILURES: usize = 8;
 /// The number of consecutive successes that end a trial or a quarantine.
 pub const TRIAL_SUCCESSES: u32 = 3;
 
-/// The number of consecutive failed probes after which a node reports a quarantine. They take 3 s, in
-/// which the peers run the jobs that the node has left to them.
+/// The number of consecutive failed probes after which a node reports a quarantine. The probes take
+/// 3 s. Meanwhile, the peers run the jobs that the node has diverted.
 pub const TRIAL_PROBES: u32 = 3;
 
 /// The minimum time between two trials of jobs that fail on all nodes. It is also the shortest
@@ -225,9 +226,9 @@ impl Quarantine {
         })
     }
 
-    /// Returns `true` if a claimed job is allowed to run here. If the job's scope is diverted, the
-    /// job counts as the probe that is due. It is refused even then if it has failed before and is
-    /// on its last attempt.
+    /// Returns `true` if a claimed job is allowed to run here. If the job's scope is diverted and a
+    /// probe is due, the job counts as that probe. Even then, a job is refused if it has failed
+    /// before and is on its last attempt.
     pub fn admit(&mut self, now: Instant, job: &ClaimedJob) -> bool {
         if self.excludes(&job.spec) {
             return false;

@@ -2,8 +2,8 @@
 //!
 //! A *group* is the set of present members with the same handlers and queues. Every member derives
 //! the roles from its own view of the membership. While the views differ, two members may hold a
-//! role, which costs some extra polls. Or no member may hold it, which delays jobs until one of the
-//! rare polls that every member makes.
+//! role, which costs some extra polls. A role may also have no holder. Jobs then wait for one of
+//! the rare polls that every member makes.
 //!
 //! | role | holder | why |
 //! |---|---|---|

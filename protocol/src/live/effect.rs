@@ -11,8 +11,8 @@ use crate::store::actors::state::StateKey;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubjectUpdate<L = Vec<LivePayload>> {
     /// The start of the subscription, or a gap of at least this many events. The last element of
-    /// the list is the snapshot. For an actor that is its stored record, and for other subjects it
-    /// is empty.
+    /// the list is the snapshot. An actor's snapshot is its stored record. The snapshot of any
+    /// other subject is empty.
     Reset(u64, L),
     /// The next events, at least one.
     Events(L),
@@ -27,9 +27,9 @@ pub enum Effect {
     Deliver(Subject, SubjectUpdate),
     /// Record whether other processes now subscribe to the subject.
     Wanted(Subject, bool),
-    /// From now on, publishers can discard a message without passing it to the hub if its topic has
-    /// this [hash](Subject::topic_hash) and no subscribers. Before this effect, the hub must
-    /// receive every such message.
+    /// From now on, publishers may discard a message if its topic has this
+    /// [hash](Subject::topic_hash) and no subscribers. Before this effect, they must pass every
+    /// such message to the hub.
     Used(u16),
     /// The peers have received this node's last messages, or cannot be reached.
     Closed,

@@ -62,7 +62,7 @@ pub enum LiveError {
          start a node with `slots(0)` instead"
     )]
     NoRoute,
-    /// No node has confirmed a client's message, which may have been published all the same.
+    /// No node has confirmed a client's message. The message may still have been published.
     #[error(
         "no node has confirmed the message, which may or may not be published; check that the nodes run \
          this release and connect directly to PostgreSQL"

@@ -14,8 +14,8 @@ use super::frame::{ActorStateChange, LivePayload};
 use crate::store::actors::state::State;
 use crate::time::Instant;
 
-/// After a read has returned a newer state than the subscribers have, how long to wait for the
-/// announcements of the commits in between.
+/// How long to wait for missing announcements after a read has returned a newer state than the
+/// subscribers have. Those announcements describe the commits between the two states.
 const OVERTAKEN_WAIT: Duration = Duration::from_millis(250);
 
 /// The maximum number of one actor's changes that wait for an earlier change to arrive. It is
@@ -33,8 +33,8 @@ struct PendingChange {
 enum FollowerPhase {
     #[default]
     Following,
-    /// A read is in flight. Lists the versions replaced since it started, because it may return one
-    /// of them.
+    /// A read is in flight. Lists the versions that were replaced since the read started, because
+    /// the read may return one of them.
     Reading(Vec<i64>),
     /// A read has returned this state. The follower waits until the deadline for the changes that
     /// lead to it.

@@ -10,8 +10,8 @@ use crate::id::{Generation, NodeId};
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// How long a client waits for a node to publish its message. It is longer than the time after
-/// which a parcel that no node has read is returned to its sender.
+/// How long a client waits for a node to publish its message. An unread parcel is returned to its
+/// sender before this time is up.
 pub(super) const FORWARD_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]

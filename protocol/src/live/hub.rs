@@ -14,7 +14,8 @@ use crate::sorted::SortedMap;
 use crate::store::actors::state::State;
 use crate::time::Instant;
 
-/// No message is added to a frame once it reaches this size, so it always fits into a parcel.
+/// No message is added to a frame that has reached this size, so the frame always fits into a
+/// parcel.
 const FRAME_BYTES: usize = 256 << 10;
 
 /// An event for the [`Hub`].

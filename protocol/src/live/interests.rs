@@ -120,8 +120,8 @@ impl Interests {
     fn end_generation(&mut self, node: &NodeId, is_gone: bool) {
         for (subject, nodes) in self.subjects.iter_mut() {
             let is_whole = nodes.get_mut(node).is_some_and(|it| std::mem::take(&mut it.is_last));
-            // Keep the position of a restarted node, because it might already come from the new
-            // process.
+            // Keep the position of a restarted node, because that position might already come from
+            // the new process.
             if is_gone {
                 nodes.remove(node);
             }
@@ -199,8 +199,8 @@ impl Interests {
         let next = MessagePosition { count: at.count.saturating_add(messages.len() as u64), ..at };
         nodes.insert(node.clone(), ReceiveState { next, heard_at: now, is_last: false });
         if let Some(starting) = self.starting.get_mut(&subject) {
-            // A frame with messages does not confirm the new subscription, because it might belong
-            // to an earlier one.
+            // A frame with messages does not confirm the new subscription, because the frame might
+            // belong to an earlier subscription.
             let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
             if awaited.is_some_and(|it| it.remove(node) && it.is_empty()) {
                 self.starting.remove(&subject);

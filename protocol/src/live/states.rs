@@ -27,7 +27,7 @@ pub(super) struct WatchedActors {
     /// The actors that wait for a read or for announcements.
     waiting: SortedSet<StateKey>,
     reading: Vec<StateKey>,
-    /// Whether reads pause until the next poll, because one has failed.
+    /// Whether reads pause until the next poll, because a read has failed.
     is_paused: bool,
     last_read: Option<StateKey>,
     last_polled: Option<StateKey>,

@@ -44,7 +44,8 @@ pub struct PollSchedule {
 }
 
 impl PollSchedule {
-    /// Adds a job, or keeps it active. Call it if a poll has found a change or has failed.
+    /// Adds a job, or keeps the job active. Call this method after a poll has found a change or has
+    /// failed.
     pub fn activate(&mut self, now: Instant, job: JobId) {
         self.idle.remove(&job);
         self.active_until.insert(job, now + ACTIVE_FOR);
@@ -97,9 +98,9 @@ impl PollSchedule {
         jobs
     }
 
-    /// Counts the next poll and check intervals from `now` instead of from `began`, when the last
-    /// ones started. Otherwise a slow store would serve polls and checks back to back, which would
-    /// delay reads of output.
+    /// Counts the next poll and check intervals from `now` instead of from `began`. `began` is when
+    /// the last poll or check started. Counting from `began` would make a slow store serve polls
+    /// and checks back to back, which would delay reads of output.
     pub fn end_iteration(&mut self, began: Instant, now: Instant) {
         for taken_at in [&mut self.polled_at, &mut self.checked_at] {
             if *taken_at == began {

@@ -154,8 +154,8 @@ impl OutputWriter {
         }
     }
 
-    /// Records that the handler has succeeded. This withdraws the stored items from outside steps
-    /// that it has not emitted again.
+    /// Records that the handler has succeeded. Stored items from outside steps are withdrawn unless
+    /// the handler has emitted them again.
     pub fn succeed(&mut self) {
         self.replace_loose(0);
     }

@@ -1,9 +1,9 @@
 //! The route through the store, for processes that cannot reach each other.
 //!
 //! A [`Hint`] travels as a database notification. Data that is private or must be trusted travels
-//! as a *parcel*: a row that a hint announces and its receiver deletes. Parcels arrive at most
-//! once, and in order for each sender. A node without notifications polls for parcels while it has
-//! unlinked peers.
+//! as a *parcel*, which is a row in the store. A hint announces the row, and the receiver deletes
+//! it. Parcels arrive at most once, and in order for each sender. A node without notifications
+//! polls for parcels while it has unlinked peers.
 //!
 //! Invariant: a node without unlinked peers makes no request unless it has something to send or was
 //! notified.
@@ -41,8 +41,8 @@ const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
 
 /// For this long after sending or receiving an application's parcel, a node keeps polling for
-/// parcels. It also allows replies to the parcel's sender, even if it does not know that sender
-/// yet. The time is at least the default timeout of a call.
+/// parcels. During that time, the node also allows replies to the parcel's sender, even if that
+/// sender is not known yet. The time is at least the default timeout of a call.
 pub const CONVERSATION: Duration = Duration::from_secs(30);
 
 /// The contents of a parcel.
@@ -93,7 +93,8 @@ pub enum Effect {
     Watched(NodeId, Vec<JobId>),
     /// Deliver a payload from the named node.
     Payload(NodeId, ParcelService, Vec<u8>),
-    /// Return a payload to its service, because the named node has certainly not received it.
+    /// Return a payload to its service, because the named node has certainly not received the
+    /// payload.
     Unreachable(NodeId, ParcelService, Vec<u8>),
     /// Return a payload for the named node to its service, because the queue is full.
     Full(NodeId, ParcelService, Vec<u8>),
@@ -184,8 +185,8 @@ impl StoreRoute {
             peers.extend(self.senders.keys().cloned());
             return self.effects.extend(peers.into_iter().map(Effect::Lost));
         };
-        // A receiver that gets notifications does not poll, so notify it even if this node gets
-        // none itself, as is the case behind a connection pooler.
+        // A receiver that gets notifications does not poll. Therefore notify the receiver even if
+        // this node gets no notifications itself, as happens behind a connection pooler.
         for peer in peers {
             self.notifier.push(Some(peer), Hint::Parcels);
         }

@@ -18,9 +18,9 @@ use super::state::flow;
 use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
-/// The maximum number of times that a node tries to read from the store whether a job is a child.
-/// That matters if JSON would change the job's result. The job holds its slot meanwhile, so the
-/// node gives up on a failing store after about 30 s.
+/// The maximum number of store reads that try to find out whether a job is a child. The answer
+/// matters if JSON would change the job's result. The job holds its slot meanwhile, so the node
+/// gives up on a failing store after about 30 s.
 const RESULT_CHECKS_MAX: usize = 60;
 
 /// The backoff between the reads that [`RESULT_CHECKS_MAX`] counts.
@@ -42,8 +42,8 @@ pub(super) enum KeyCheck {
     Refused(String),
 }
 
-/// Checks whether the compensation `undo` of `step` could deadlock. `is_stored` is set if it has
-/// already been stored.
+/// Checks whether the compensation `undo` of `step` could deadlock. `is_stored` is set if the
+/// compensation has already been stored.
 pub(super) async fn check_compensation(
     step: &ActiveStep<'_>,
     undo: &JobSpec,

@@ -21,13 +21,13 @@ impl JobContext {
     /// JSON before this method returns, in one round trip to the store. Either way you get the value
     /// that the JSON decodes to, so all attempts see the same value.
     ///
-    /// If `work` fails and its error ends the attempt, the next attempt runs it again. If the handler
-    /// deals with the error and goes on, later attempts get the same error. Either way, a loop can try
-    /// the step again under the same name.
+    /// If `work` fails and its error ends the attempt, the next attempt runs `work` again. If the
+    /// handler deals with the error and goes on, later attempts get the same error. Either way, a
+    /// loop can try the step again under the same name.
     ///
-    /// A crash between the end of `work` and the write runs it again, so pass external services an
-    /// [`idempotency_key`](Self::idempotency_key). With PostgreSQL, `step_in_transaction` and
-    /// `step_in_own_transaction` close that gap.
+    /// If the node crashes between the end of `work` and the write, `work` runs again. Therefore
+    /// pass external services an [`idempotency_key`](Self::idempotency_key). With PostgreSQL,
+    /// `step_in_transaction` and `step_in_own_transaction` close that gap.
     ///
     /// No step begins once the job is cancelled or its node is shutting down. The handler is dropped
     /// instead, after its other steps have finished.
@@ -36,18 +36,19 @@ impl JobContext {
     /// bytes without control characters. A job can have 1,024 steps, with 4 MiB of results in total.
     /// The steps last as long as the job's record, even across [`Mesh::retry`](crate::Mesh::retry).
     ///
-    /// If the handler takes a `PgTransaction`, do not write through it or call
-    /// [`enqueue`](Self::enqueue) in `work`. A failed attempt or a sleep rolls both back, but the step
-    /// stays stored and is not repeated.
+    /// If the handler takes a `PgTransaction`, `work` must not write through that transaction or
+    /// call [`enqueue`](Self::enqueue). A failed attempt or a sleep rolls back those writes and
+    /// jobs, but the step stays stored and is not repeated.
     ///
     /// # Errors
     /// Returns the error of `work` unchanged. Returns a permanent error, without running `work`, if the
     /// name is invalid or used twice, or if the job has too many steps.
     ///
-    /// The handler cannot catch a problem that arises after `work` has succeeded, because it might
-    /// wrongly conclude that `work` had no effect. If the store fails, the attempt fails. If the
-    /// result is too large, JSON would change it, or the stored result is not a `T`, the job fails
-    /// permanently. A job with [compensations](Self::compensate) halts instead.
+    /// The handler cannot catch a problem that arises after `work` has succeeded, because the
+    /// handler might wrongly conclude that `work` had no effect. If the store fails, the attempt
+    /// fails. The job fails permanently if the result is too large, if JSON would change the
+    /// result, or if the stored result is not a `T`. A job with [compensations](Self::compensate)
+    /// halts instead.
     ///
     /// # Cancel safety
     /// If the future is dropped while `work` runs, nothing is stored. If it is dropped during the
@@ -90,9 +91,9 @@ impl JobContext {
     /// crash just before the winner is stored, the race runs again and both may be ready. So pass the
     /// branch with side effects as `first`.
     ///
-    /// A [sleep](Self::sleep) in a branch is a timeout whose deadline survives a crash. Suspending the
-    /// job would stop the other branch, so the sleep keeps the slot, waits in real time even in a
-    /// `TestMesh`, and must be shorter than the job's own timeout.
+    /// A [sleep](Self::sleep) in a branch is a timeout whose deadline survives a crash. Suspending
+    /// the job would stop the other branch, so the sleep keeps the slot. Such a sleep waits in real
+    /// time even in a `TestMesh`, and must be shorter than the job's own timeout.
     ///
     /// # Errors
     /// Returns the winner's error unchanged. Also fails for the same reasons as

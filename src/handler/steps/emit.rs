@@ -20,7 +20,8 @@ impl JobContext {
     /// Appends an item to the job's output, which [`Mesh::output`](crate::Mesh::output) streams on any node.
     ///
     /// The node stores items in batches, so this waits only if 256 KiB are unstored. The items of a
-    /// [step](Self::step) are stored before its result, and all items before the job's outcome.
+    /// [step](Self::step) are stored before the step's result. All items are stored before the
+    /// job's outcome.
     ///
     /// If a step runs again, readers get a [`Reset`](crate::live::Reset) for its items. If the job
     /// starts over, all items are reset. If a resumed flow emits the same items again outside its
@@ -28,9 +29,9 @@ impl JobContext {
     /// items.
     ///
     /// # Errors
-    /// Returns a permanent error if the item does not serialize or exceeds 256 KiB, if the output exceeds
-    /// 16 MiB, and in a batch handler or a durable actor. Returns a retryable error once the attempt has
-    /// lost its job.
+    /// Returns a permanent error if the item does not serialize or exceeds 256 KiB, or if the
+    /// output exceeds 16 MiB. A call from a batch handler or a durable actor also returns a
+    /// permanent error. Returns a retryable error once the attempt has lost its job.
     ///
     /// # Cancel safety
     /// The item is appended when the future is first polled.
@@ -58,7 +59,8 @@ impl JobContext {
     }
 }
 
-/// Appends to a job's output on behalf of the step in which it was [created](JobContext::emitter).
+/// Appends to a job's output on behalf of the step in which this emitter was
+/// [created](JobContext::emitter).
 ///
 /// # Examples
 ///

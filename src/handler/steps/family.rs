@@ -89,10 +89,12 @@ fn step_job_id(
 impl JobContext {
     /// Starts `job` as a child, in a [step](Self::step) with this `name`.
     ///
-    /// The child and the step are stored together, so no later attempt starts it again. The child
-    /// gets a derived id, and inherits the tenant, the metadata and the trace of this job. It is
-    /// cancelled if this job is cancelled, or fails permanently and has
-    /// [compensations](Self::compensate). Otherwise it keeps running after this job has finished.
+    /// The child and the step are stored together, so no later attempt starts the child again. The
+    /// child gets a derived id, and inherits the tenant, the metadata and the trace of this job.
+    ///
+    /// The child is cancelled if this job is cancelled. It is also cancelled if this job has
+    /// [compensations](Self::compensate) and fails permanently. Otherwise the child keeps running
+    /// after this job has finished.
     ///
     /// # Errors
     /// Returns a permanent error if `job` is invalid, or has a unique key, a debounce key,
@@ -134,7 +136,8 @@ impl JobContext {
     /// Starts many [children](Self::start_child) in one step, all or none.
     ///
     /// # Errors
-    /// Fails for the same reasons as `start_child`, and if their arguments exceed 16 MiB together.
+    /// Fails for the same reasons as `start_child`. Also fails if the children's arguments exceed
+    /// 16 MiB in total.
     ///
     /// # Examples
     ///
@@ -199,27 +202,30 @@ impl JobContext {
         Parent { id: self.id(), enqueued_ms: self.0.job.spec.enqueued_ms, run }
     }
 
-    /// Registers a job that is enqueued if this job dies or is cancelled, as a step with this `name`.
+    /// Registers a compensation: a job that is enqueued if this job dies or is cancelled. The
+    /// registration is a step with this `name`.
     ///
-    /// The store enqueues the compensations, so they also run after a crash, and if the job is
-    /// cancelled while it waits. They run one at a time, last registered first, after the cancelled
-    /// children have stopped. One that fails permanently does not block the others. Once
+    /// The store enqueues the compensations, so they run even if the node has crashed or the job is
+    /// cancelled while waiting. They run one at a time, last registered first, after the cancelled
+    /// children have stopped. A compensation that fails permanently does not block the others. Once
     /// compensation has begun, neither this job nor its attached descendants can be retried. The
     /// next job of this job's serial key waits for the compensations.
     ///
-    /// A mistake in code or input, such as a panic or a step that does not decode, runs no compensation.
-    /// It *halts* the job until an operator retries or cancels it.
+    /// A mistake in code or input, such as a panic or a step that does not decode, runs no
+    /// compensation. Instead, the job *halts* until an operator retries or cancels it.
     ///
-    /// Register the compensation **before** the step that it undoes, and let it do nothing if that step
-    /// has had no effect. Only then does it cover a crash between the effect and the step's checkpoint.
+    /// Register the compensation **before** the step that it undoes. Only then does the
+    /// compensation cover a crash between the step's effect and its checkpoint. Make the
+    /// compensation do nothing if the step has had no effect.
     ///
     /// # Errors
     /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may
     /// have this job's serial key. Two other uses of serial keys are refused, because they can
     /// deadlock:
     ///
-    /// - `undo` has the serial key of an unfinished ancestor. At the same time, this job, a job
-    ///   between it and that ancestor, or one of their compensations has a different serial key.
+    /// - `undo` has the serial key of an unfinished ancestor, while a related job has a different
+    ///   serial key. The related jobs are this job, the jobs between this job and that ancestor,
+    ///   and the compensations of any of them.
     ///
     /// - A descendant's compensation has the serial key of an ancestor of this job, while `undo`
     ///   has a different serial key.
@@ -253,7 +259,7 @@ impl JobContext {
             KeyCheck::SafeSoFar => step.store((), undo, ChildKind::Undo).await?,
         }
         // Check again after storing. If two jobs of a family store compensations concurrently, at
-        // least one now sees the other's.
+        // least one job now sees the other's compensation.
         if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
             return step.fault(Fault::Mistake, error).await;
         }

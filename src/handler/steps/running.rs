@@ -61,8 +61,9 @@ pub(super) async fn reach_with<'a>(
     sources: &[MailSource],
 ) -> Result<ActiveStep<'a>, JobError> {
     let mut step = ActiveStep::enter(cx, name, kind)?;
-    // A sleep in a race is not ordered among the events that the flow missed while suspended. It
-    // acts as a timeout, so if it has expired, it must win before the other branch starts a step.
+    // A sleep in a race is not ordered among the events that the flow missed while suspended. Such
+    // a sleep acts as a timeout. If it has expired, it must win before the other branch starts a
+    // step.
     if matches!(kind, StepKind::Sleep(_) | StepKind::Wait)
         && step.is_supervised
         && !StepScope::is_racing(cx)
@@ -186,8 +187,8 @@ impl<'a> ActiveStep<'a> {
         pending().await
     }
 
-    /// Ends the attempt with an error that the handler cannot catch. A handler that mistook it for
-    /// a failure of the work might repeat the effect in another way.
+    /// Ends the attempt with an error that the handler cannot catch. A handler that mistook the
+    /// error for a failure of the work might repeat the effect in another way.
     pub(super) async fn fault<T>(&self, fault: Fault, error: impl Display) -> Result<T, JobError> {
         if !self.is_supervised && matches!(*StepStore::of_job(self.cx)?, StepStore::Test(_)) {
             // The test calls its context directly, so there is no attempt to end.
@@ -375,7 +376,7 @@ impl<'a> ActiveStep<'a> {
             let (now, is_racing) = (flow.now(), StepScope::is_racing(self.cx));
             flow.journal.wait(now, self.name, left, is_racing);
             // A wait suspends the flow only if no other step is working, because another step might
-            // cause the event that it waits for.
+            // cause the awaited event.
             let may_suspend = || self.kind != StepKind::Wait || flow.journal.branches.is_idle();
             if !self.is_supervised
                 && may_suspend()

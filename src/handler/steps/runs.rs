@@ -25,8 +25,8 @@ impl JobContext {
     /// - The old run counts as a success. Its compensations are dropped, and its unfinished children go
     ///   on as independent jobs.
     ///
-    /// This method never returns `Ok`: the handler is dropped, once each of its other branches has ended
-    /// or has reached a sleep or a wait.
+    /// This method never returns `Ok`. Instead, the handler is dropped once each of its other
+    /// branches has ended or has reached a sleep or a wait.
     ///
     /// # Errors
     /// Returns a permanent error if `next` is another type of job or is invalid, if the job is
@@ -145,10 +145,12 @@ impl JobContext {
 
     /// Fails the flow permanently if it has not finished within `limit` from the first such call.
     ///
-    /// The deadline is stored as a step, so call this once, at the top of the handler. It cuts
-    /// sleeps, waits and backoffs short. A running step may finish, but no further step starts. The
-    /// flow then fails, and its compensations run. A manual retry restarts `limit` if the flow has
-    /// halted, or has missed its deadline and has no compensations.
+    /// The deadline is stored as a step, so call this once, at the top of the handler. The deadline
+    /// cuts sleeps, waits and backoffs short. A running step may finish, but no further step
+    /// starts. The flow then fails, and its compensations run.
+    ///
+    /// A manual retry restarts `limit` if the flow has halted. The retry also restarts `limit` if a
+    /// flow without compensations has missed its deadline.
     ///
     /// # Errors
     /// Fails for the same reasons as [`step`](Self::step).
@@ -179,7 +181,7 @@ impl JobContext {
         self.deadline(self.until(time)).await
     }
 
-    /// [Sleeps](Self::sleep) until a wall-clock time, or not at all if that has passed.
+    /// [Sleeps](Self::sleep) until a wall-clock time. Does not sleep if that time has passed.
     ///
     /// The node's clock converts `time` to a duration once, when the sleep begins.
     ///

@@ -41,8 +41,8 @@ impl NodeFlows {
 /// Marks the attempts of a `TestMesh` or a test context.
 pub(crate) struct UnderTest;
 
-/// Marks the attempts of a node whose store does not outlive it, so that no flow could resume after
-/// a drain.
+/// Marks the attempts of a node whose store does not outlive the node. No flow could resume after
+/// such a node drains.
 pub(crate) struct HasEphemeralStore;
 
 impl StepStore {

@@ -149,8 +149,9 @@ impl Supervisor<'_> {
     /// Finds out whether the handler awaits anything but its sleeps and waits.
     ///
     /// A pending future keeps a clone of the waker that it was last polled with. This method
-    /// therefore polls the handler with a new waker, and counts its clones. `FuturesUnordered`
-    /// keeps one clone for all its futures, and drops it when one of them is woken.
+    /// therefore polls the handler with a new waker, and counts that waker's clones.
+    /// `FuturesUnordered` keeps one clone for all its futures, and drops the clone when one of
+    /// those futures is woken.
     fn probe(&mut self) -> Option<OutsideAwaits> {
         let probe = self.flag.relay();
         self.poll(&probe, true)?;

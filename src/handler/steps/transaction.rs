@@ -29,8 +29,8 @@ impl JobContext {
     /// Runs a [step](Self::step) in a new transaction, and commits its writes together with its result.
     ///
     /// The writes take effect exactly once, however often the job is attempted. The transaction is
-    /// rolled back if `work` fails, or if this attempt no longer owns the job. `work` must not commit
-    /// it, or keep a clone of it. To use your own driver or pool, call
+    /// rolled back if `work` fails, or if this attempt no longer owns the job. `work` must not
+    /// commit the transaction, or keep a clone of it. To use your own driver or pool, call
     /// [`step_in_own_transaction`](Self::step_in_own_transaction) instead.
     ///
     /// The step takes one of the node's [connections](crate::PostgresOptions::connections) for handlers,
@@ -115,9 +115,9 @@ impl JobContext {
     /// commits,** and returns the statement. The writes take effect exactly once, however often the job
     /// is attempted. meshwork then reads the step back, which takes one round trip.
     ///
-    /// The statement fails if the step is already stored, or if this attempt no longer owns the job.
-    /// Ownership is checked again during the commit, so a process that freezes before its commit cannot
-    /// commit late, and does not delay the job's takeover.
+    /// The statement fails if the step is already stored, or if this attempt no longer owns the
+    /// job. Ownership is checked again during the commit. A process that freezes before its commit
+    /// therefore cannot commit late, and does not delay the job's takeover.
     ///
     /// In a [`TestMesh`](crate::testing::TestMesh) or a test context, the statement does nothing, and
     /// the result is stored when `work` returns.

@@ -1,4 +1,5 @@
-//! Leaves a job that this node cannot decode to other nodes, which may run another version of its handler.
+//! Hands a job to other nodes if this node cannot decode it. Those nodes may run another version of
+//! the job's handler.
 //!
 //! The first attempt that fails to decode the job stores a deadline as a step. Until that deadline,
 //! such attempts are not counted, and the job moves on to the next node.

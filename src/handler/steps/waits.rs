@@ -290,8 +290,9 @@ async fn recover(
 impl JobContext {
     /// Waits for the next signal of type `S`, or returns `None` if none has arrived within `limit`.
     ///
-    /// A signal that was sent earlier is returned at once, oldest first. One that misses the deadline
-    /// stays unread, for a later wait. See [`first_of`](Self::first_of) for how a job waits.
+    /// A signal that was sent earlier is returned at once, oldest first. A signal that misses the
+    /// deadline stays unread, for a later wait. See [`first_of`](Self::first_of) for how a job
+    /// waits.
     ///
     /// # Errors
     /// Fails for the same reasons as [`first_of`](Self::first_of).
@@ -351,17 +352,20 @@ impl JobContext {
 
     /// Waits for the earliest of several events, and stores it as a [step](Self::step) with this `name`.
     ///
-    /// If none has happened, the job is suspended as by a [sleep](Self::sleep): it holds no slot and
-    /// uses no attempt, and its handler later runs again from the beginning. Steps that run concurrently
-    /// finish first. The deadline is stored once, and later attempts get the same winner. The losers
-    /// are not affected: their signals stay unread, and their children keep running.
+    /// If no event has happened yet, the job is suspended as by a [sleep](Self::sleep). The job
+    /// holds no slot and uses no attempt, and its handler later runs again from the beginning.
+    /// Concurrent steps finish before the suspension. The deadline is stored once, and later
+    /// attempts get the same winner. The losers are not affected: their signals stay unread, and
+    /// their children keep running.
     ///
     /// For a future that is `Send`, use [`first_of_send`](Self::first_of_send).
     ///
     /// # Errors
-    /// Returns a permanent error in an at-most-once or debounced job, in a [race](Self::race), and if
-    /// the winner is a signal that does not decode. If that error ends the job, a retry waits for the next
-    /// signal. Also fails for the same reasons as [`step`](Self::step). Signals and the results of children
+    /// Returns a permanent error in an at-most-once or debounced job, and in a [race](Self::race).
+    /// Also returns a permanent error if the winner is a signal that does not decode. If that
+    /// decoding error ends the job, a retry waits for the next signal.
+    ///
+    /// Also fails for the same reasons as [`step`](Self::step). Signals and the results of children
     /// count towards the 4 MiB of a job's step results.
     ///
     /// # Cancel safety

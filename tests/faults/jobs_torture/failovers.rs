@@ -1,6 +1,6 @@
 //! Crashes the primary and promotes its standby under load, again and again, with default leases.
 //!
-//! With a synchronous standby, every acknowledged job succeeds. An asynchronous one is stopped
+//! With a synchronous standby, every acknowledged job succeeds. An asynchronous standby is stopped
 //! shortly before the crash, so that it really misses commits. In both cases:
 //!
 //! - New jobs succeed within five seconds of each promotion.

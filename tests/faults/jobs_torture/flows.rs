@@ -121,8 +121,8 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
             .id(id)
             .unique(id.to_string());
         if nth % 5 < 2 {
-            // The result can be ignored, because the enqueue and the first signal below repeat this
-            // request anyway.
+            // It is safe to ignore the result, because the enqueue and the first signal below
+            // repeat this request anyway.
             let signal = SendSignal::to_unique::<Flow>(id.to_string(), &Number(1)).id("1");
             let _ = front.signal_or_start(signal, job.clone()).await;
         }
@@ -141,8 +141,8 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
                 }
             }
             if nth % 4 == 1 {
-                // The result can be ignored, because `find_wrong` sees from the job's state whether
-                // the cancellation took effect.
+                // It is safe to ignore the result, because `find_wrong` sees from the job's state
+                // whether the cancellation took effect.
                 let _ = front.cancel_all(vec![id]).await;
             }
         };

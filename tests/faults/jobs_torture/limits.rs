@@ -1,5 +1,5 @@
 //! Puts the jobs of some callers under mesh-wide concurrency limits, and checks in the ledger that
-//! none was exceeded.
+//! no limit was exceeded.
 
 use meshwork::prelude::*;
 use meshwork::{JobId, Limit, LimitTarget};

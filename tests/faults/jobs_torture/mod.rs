@@ -1,12 +1,13 @@
 //! Kills, freezes and partitions the nodes of a mesh and their database, and checks the jobs
 //! against a separate ledger.
 //!
-//! Each node is a process whose jobs write a ledger line when they start, at each step and when
-//! they finish. Their other effects are in the database. The nodes run this test program, because
-//! `meshwork node` has no handler that writes a ledger; both use the same library. In the first
-//! part, all nodes race for the same few jobs while other threads compete for the CPUs. In the
-//! second part, some jobs outlast a lease term, which must not make them run twice. Nodes are
-//! killed or suspended for longer than their lease, and the database fails too:
+//! Each node is a process. Its jobs write a ledger line when they start, at each step and when they
+//! finish. The jobs' other effects are in the database. The nodes run this test program, because
+//! `meshwork node` has no handler that writes a ledger. Both programs use the same library.
+//!
+//! In the first part, all nodes race for the same few jobs while other threads compete for the
+//! CPUs. In the second part, some jobs outlast a lease term, which must not make them run twice.
+//! Nodes are killed or suspended for longer than their lease, and the database fails too:
 //!
 //! - PostgreSQL: connections are cut or stall, sessions are terminated repeatedly, and the server
 //!   crashes or is stopped, and restarts;

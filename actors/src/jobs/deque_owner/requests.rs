@@ -98,7 +98,8 @@ impl StoreRecipients {
     }
 
     pub(super) fn route(&self, request: Route) -> impl Future<Output = Input> + use<> {
-        // An error can be ignored, because the next claim reports the same jobs for routing again.
+        // It is safe to ignore an error, because the next claim reports the same jobs for routing
+        // again.
         self.route.call(request).map(|answer| Input::Routed(answer.unwrap_or_default()))
     }
 

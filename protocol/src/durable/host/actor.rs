@@ -39,7 +39,7 @@ pub(super) struct ActorCall {
 pub(super) struct CachedActor {
     pub(super) state: State,
     pub(super) timers: Vec<JobId>,
-    /// Whether the store had nothing for the actor to do, so that a call can run without a read.
+    /// Whether the store had nothing for the actor to do. If so, a call can run without a read.
     pub(super) is_clear: bool,
     /// How many of the next messages must each run in a turn of their own, because one of them
     /// might fail a shared turn or crash the node.
@@ -109,7 +109,8 @@ pub(super) struct TurnBatch {
     pub(super) messages: Vec<Arc<ClaimedJob>>,
     /// How many of the messages are stored.
     pub(super) stored: usize,
-    /// The number of the first call. If the mailbox no longer begins with it, the calls have been stored.
+    /// The number of the first call. If the mailbox no longer begins with that call, the turn's
+    /// calls have been stored.
     pub(super) first_call: Option<u64>,
 }
 

@@ -40,8 +40,8 @@ const RELAYED_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const NEW_CALL_AGE: Duration = Duration::from_secs(1);
 
 /// How long a node caches the store's answer that a kind of message is neither paused nor under a
-/// mesh-wide limit. Each commit checks and renews the answer, so this only bounds how long handlers
-/// do wasted work after a new pause or limit.
+/// mesh-wide limit. Each commit checks and renews the answer. This value therefore only bounds how
+/// long handlers do wasted work after a new pause or limit.
 const CLEARANCE_TTL: Duration = Duration::from_secs(1);
 
 impl Host {

@@ -1,8 +1,8 @@
 //! Writes the results of a turn, the failure of a message and the firing of a timer.
 //!
 //! Only a stored message can fail, because the store tracks attempts, backoff and dead letters. A
-//! failed call is therefore stored first. Its error is then recorded, provided that it is the first
-//! message of the next turn and the actor's state has not changed.
+//! failed call is therefore stored first. Its error is then recorded, provided that the call is the
+//! first message of the next turn and the actor's state has not changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,9 @@ impl Host {
                 self.defer_outcome(actor, it.answers.len(), TurnOutcome::Done(it))
             }
             TurnOutcome::Failed(failure) if actor.batch.stored > 0 => self.fail(actor, failure),
-            // This node could not start the call's handler. Store the call, because the period in
-            // which other nodes may try to decode it begins only with a stored attempt.
+            // This node could not start the call's handler. Other nodes get a period in which to
+            // try decoding the call, but that period begins only with a stored attempt. Therefore
+            // store the call.
             TurnOutcome::Failed(MessageFailure { end: AttemptEnd::NotStarted { .. }, .. }) => {
                 self.store_turn_calls(actor);
             }
@@ -110,7 +111,7 @@ impl Host {
         self.close(actor, turn);
     }
 
-    /// Fires the timer that a read has found, unless calls arrived before it was due.
+    /// Fires the timer that a read has found, unless calls arrived before the timer was due.
     ///
     /// `calls_below` is set if the actor has no stored message. It has the same meaning as in
     /// [`TurnView`].
@@ -177,9 +178,9 @@ impl Host {
         self.close(actor, turn);
     }
 
-    /// Returns a commit that delays the timer that the commit `refused` tried to fire. Without the
-    /// delay, each tick would send a new message, which could again crash nodes until it became a
-    /// dead letter.
+    /// Returns a commit that delays a timer. `refused` is the commit that tried to fire that timer.
+    /// Without the delay, each tick would send a new message, and each message could crash nodes
+    /// until it became a dead letter.
     fn delay_timer(&mut self, actor: &Actor, refused: &CloseTurn) -> Option<CloseTurn> {
         let ((timer, message), state) = (refused.fires.as_ref()?, &actor.known.state);
         let mut record: StoredActor = serde_json::from_str(state.record.as_deref()?).ok()?;
@@ -313,8 +314,8 @@ impl Host {
         }
     }
 
-    /// Wakes the messages and jobs that might be waiting for the permit that the turn's first
-    /// message held.
+    /// Wakes the messages and jobs that might be waiting for the permit of the turn's first
+    /// message.
     fn wake_permit_waiters(&mut self, actor: &Actor) {
         if let Some(leader) = actor.leader.as_ref().filter(|it| it.job.permit != Permit::None) {
             self.leave_to_claims();

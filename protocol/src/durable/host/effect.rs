@@ -28,7 +28,8 @@ pub enum Input {
         caller: u64,
         /// The job.
         job: JobSpec,
-        /// Whether the caller is a handler or a singleton, whose calls a draining node still serves.
+        /// Whether the caller is a handler or a singleton. A draining node still serves the calls
+        /// of both.
         is_of_handler: bool,
     },
     /// A calling handler or singleton has stopped waiting. This follows every reply to such a
@@ -112,7 +113,8 @@ pub enum Effect {
     Store(HostRequest),
     /// Run a [turn](crate::durable::Turn), and answer with [`Input::Ran`].
     Run(TurnTask),
-    /// Notify the first message of the task with this number that it is cancelled.
+    /// Notify the first message of a task that the message is cancelled. The value is the task's
+    /// number.
     Cancel(u64),
     /// Drop the task with this number. It needs no answer.
     Abort(u64),

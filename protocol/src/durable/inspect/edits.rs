@@ -78,7 +78,7 @@ pub fn replacement(
     random: i64,
 ) -> Result<State, ActorError> {
     // Remove line breaks, because the command line prints one actor per line. This is safe, because
-    // JSON has them only between tokens.
+    // JSON has line breaks only between tokens.
     let state: String = state.get().split(['\n', '\r']).map(str::trim_ascii).collect();
     if state.len() > STATE_BYTES_MAX {
         return Err(ActorError::TooLarge(state.len()));

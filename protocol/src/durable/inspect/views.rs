@@ -131,8 +131,8 @@ impl ActorMailbox {
     }
 }
 
-/// Returns an actor's summary without its first message, and its record if the record can be
-/// parsed.
+/// Returns an actor's summary and its record. The summary omits the first message. The record is
+/// `None` if it cannot be parsed.
 pub(super) fn summarize(
     StateKey { tenant, key }: StateKey,
     row: &ActorRow,

@@ -20,8 +20,8 @@ use crate::time::Instant;
 /// runs on one thread, so more calls would only wait.
 pub const CALLS_MAX: usize = 1_024;
 
-/// How often a node with waiting calls reads from the store where a singleton runs. It is short
-/// compared with the time that a takeover needs.
+/// How often a node with waiting calls reads a singleton's location from the store. The interval is
+/// short compared with the time that a takeover needs.
 const LOCATE_EVERY: Duration = Duration::from_millis(100);
 
 /// The reason why a call to a singleton has no reply.
@@ -93,7 +93,8 @@ pub enum SingletonError {
 }
 
 impl SingletonError {
-    /// Returns `false` if the actor has certainly not received the message, so that it is safe to repeat.
+    /// Returns `false` if the actor has certainly not received the message. It is then safe to
+    /// repeat the call.
     pub fn may_be_handled(&self) -> bool {
         use SingletonError::{Interrupted, InvalidReply, LinkLost, Stopped, TimedOut};
         matches!(self, InvalidReply(_) | Interrupted | LinkLost(_) | TimedOut(_) | Stopped)
@@ -110,7 +111,7 @@ pub type Location = Result<NodeId, SingletonError>;
 /// record changes.
 pub fn locate(name: &str, holder: Holder, is_live: impl FnOnce(&NodeId) -> bool) -> Location {
     match holder.lease {
-        // The holder is draining, so a request to it would be refused, or be lost when it exits.
+        // The holder is draining. It would refuse a request, or lose the request when it exits.
         Some(_) if holder.is_stopping => Err(SingletonError::NotRunning(name.into())),
         Some((node, _)) => {
             if is_live(&node) {

@@ -27,7 +27,8 @@ const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 /// normally restarted by then, so crashes that are further apart cannot take a mesh down.
 const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-/// How long a draining node tries to release a singleton. The end of its lease also releases it.
+/// How long a draining node tries to release a singleton. The singleton is also released when the
+/// node's lease ends.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a candidate.

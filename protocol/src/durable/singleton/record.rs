@@ -39,7 +39,7 @@ const HALT_DOUBLINGS_MAX: usize = 15;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Holder {
-    /// The lease under which the actor runs, unless its node has released it.
+    /// The lease under which the actor runs. `None` once the node has released the singleton.
     pub lease: Option<(NodeId, Generation)>,
     /// The fencing token of the latest start.
     pub token: u64,
@@ -102,8 +102,8 @@ impl Holder {
         self.failures >= FAILURES_NOTABLE
     }
 
-    /// Returns whether no node runs the singleton, although it is not halted, failing or dismissed
-    /// by an operator.
+    /// Returns `true` if no node runs the singleton, even though the singleton is not halted,
+    /// failing or dismissed by an operator.
     pub fn is_absent(&self, leases: &[LeaseRow]) -> bool {
         let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
         let runs = self

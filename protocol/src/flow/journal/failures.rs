@@ -88,13 +88,15 @@ impl Journal {
         self.observed_failures.add(observed)
     }
 
-    /// Stops a replay that has diverged because a previously accepted signal no longer decodes. A
-    /// replay counts as diverged if the signal fails to decode for the first time, and the handler
-    /// then returns or starts new work before reaching its last stored step.
+    /// Stops a replay that has diverged because a previously accepted signal no longer decodes. Two
+    /// things must happen for a replay to count as diverged. First, the signal fails to decode for
+    /// the first time. Then the handler returns or starts new work before reaching its last stored
+    /// step.
     ///
     /// The decoding error alone does not prove a divergence, because flows of release 0.1.2 have no
-    /// notes that would record an earlier one. Such flows also repeat their failed steps, which
-    /// looks like new work. If `begins_work` is set, a manual retry therefore overrides the stop.
+    /// notes that would record an earlier decoding error. Such flows also repeat their failed
+    /// steps, which looks like new work. If `begins_work` is set, a manual retry therefore
+    /// overrides the stop.
     pub fn check_replay(&mut self, begins_work: bool) {
         if let Some((wait, mut error)) = self.doubt.take().filter(|_| self.frontier.is_some()) {
             if begins_work {
@@ -113,8 +115,8 @@ impl Journal {
         if self.steps.contains_key(name) {
             return;
         }
-        // Record the step only if every step that encloses it also encloses the failure. A replay
-        // might skip the body of any other enclosing step, and never reach this one.
+        // Record this step only if all of its enclosing steps also enclose the failure. A replay
+        // might skip the body of any other enclosing step, and would then never reach this step.
         let is_followed = |it: &&ObservedFailure| {
             it.cause != FailureCause::Mistake && it.within.starts_with(within)
         };
@@ -146,8 +148,7 @@ impl Journal {
         Some(self.observed_failures.add(self.observed_failure(name, &error, FailureCause::Child)))
     }
 
-    /// Returns the answer that a wait discarded because it did not decode. Corrected code may
-    /// accept it.
+    /// Returns the undecodable answer that a wait discarded. Corrected code may accept that answer.
     pub fn malformed(&self, name: &str) -> Option<Arc<str>> {
         self.history.malformed.get(name).cloned()
     }
@@ -258,8 +259,8 @@ impl Journal {
     /// becoming dead. It halts if it has work to compensate and its error is not a business
     /// failure.
     ///
-    /// After a manual retry, the flow waits for a replacement of each malformed signal. It also
-    /// gets a new deadline if it has missed the old one, or could miss it while halted.
+    /// After a manual retry, the flow waits for a replacement of each malformed signal. The flow
+    /// also gets a new deadline if the old deadline has passed, or could pass during the halt.
     pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
         signals.into_iter().for_each(|signal| self.forget(signal));
         if let Some(wait) = self.overruled.take() {

@@ -130,7 +130,8 @@ impl BarStatus {
 pub struct Bar {
     /// The kind of the bar.
     pub kind: BarKind,
-    /// The name of the step or signal, or the number of an attempt or of a child among its siblings.
+    /// The name of the step or signal. For an attempt, this is its number. For a child, it is the
+    /// child's number among its siblings.
     pub name: Arc<str>,
     /// The outcome. A bar for several children has the status that sorts first among them.
     pub status: BarStatus,

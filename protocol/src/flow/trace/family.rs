@@ -98,8 +98,8 @@ impl<'a> FamilyBars<'a> {
         bar
     }
 
-    /// Returns a page of the children of `step`, or of all steps if it is `None`. Children with
-    /// problems come first.
+    /// Returns a page of the children of `step`. If `step` is `None`, the page covers the children
+    /// of all steps. Children with problems come first.
     pub fn page(&self, step: Option<&str>, only: Option<BarStatus>, offset: usize) -> ChildPage {
         let mut children: Vec<(usize, &ChildEntry)> = Vec::new();
         for (source, entries) in &self.entries {

@@ -183,7 +183,7 @@ impl Recording<'_> {
 
     /// Returns the signals of this run, oldest first.
     ///
-    /// The mailbox also keeps the signals that earlier runs received, to detect duplicates. Waits
+    /// To detect duplicates, the mailbox also keeps the signals that earlier runs received. Waits
     /// take the oldest signal first, so for each name, this run's signals are the most recent ones
     /// that were read.
     fn signals(&self) -> Vec<Bar> {
@@ -198,8 +198,8 @@ impl Recording<'_> {
                 _ if self.run <= 1 || !entry.is_read => {}
                 Some(left) if *left > 0 => *left -= 1,
                 _ if entry.at_ms <= began_ms => continue,
-                // Keep the signal: it might have been read in this run without answering a wait,
-                // because it did not decode.
+                // Keep the signal. This run might have read it and failed to decode it, in which
+                // case it answered no wait.
                 _ => {}
             }
             bars.extend(self.signal(entry));

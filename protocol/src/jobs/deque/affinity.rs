@@ -1,7 +1,7 @@
 //! Decides what a node does about the jobs in the store whose routing keys belong to other nodes.
 //!
 //! Claims skip such *reserved* jobs and report them to the node. For each owner of a key, the node
-//! measures how long its claims have kept reporting that owner's jobs, and escalates:
+//! measures how long its own claims have kept reporting that owner's jobs. The node then escalates:
 //!
 //! | after | action |
 //! |---|---|
@@ -9,8 +9,8 @@
 //! | half of `affinity_wait` | If the node needs work, it takes over jobs for which it is next on the hash ring. |
 //! | `affinity_wait` | The node's claims take as many reserved jobs of that age as the node needs. |
 //!
-//! Escalating by a job's age alone would not work. A job that was enqueued in a long transaction,
-//! or that only a poll finds, is already old before its owner is notified.
+//! Escalating by a job's age alone would not work. A job can be old before its owner is notified,
+//! if the job was enqueued in a long transaction or was found only by a poll.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,13 @@ use crate::sorted::SortedMap;
 use crate::store::jobs::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
 use crate::time::Instant;
 
-/// A job that has been due for this much longer than `affinity_wait` may be claimed by any node that
-/// needs work, even one that has not seen it before. No job then starves if its owner is gone.
+/// Once a job has been due for this much longer than `affinity_wait`, any node that needs work may
+/// claim it. That includes a node that has not seen the job before. No job then starves if its
+/// owner is gone.
 const RESERVED_MAX: Duration = Duration::from_secs(1);
 
-/// When a node takes over jobs that are reserved for another node (an *overflow*), it takes this
-/// many times the jobs that it needs, so that `Route` requests are rarer than claims.
+/// In an *overflow*, a node takes over jobs that are reserved for another node. It takes this many
+/// times the jobs that it needs, so that `Route` requests are rarer than claims.
 const OVERFLOW_ROUNDS: usize = 3;
 
 /// If an attempt to take over reserved jobs found none, the next attempt waits this many times
@@ -99,8 +100,8 @@ impl ReservedJobs {
             let seen = self.owners.entry(range.node.clone()).or_insert(first);
             let waited = now.saturating_since(seen.since).min(range.due_for);
             longest = longest.max(waited);
-            // If an owner's jobs keep waiting, it has a backlog, so do not nudge it after every
-            // claim.
+            // An owner whose jobs keep waiting has a backlog, so do not nudge that owner after
+            // every claim.
             if waited < self.wait / 2 || now >= seen.nudged_at + self.wait {
                 seen.nudged_at = now;
                 let highest = nudges.entry(range.node.clone()).or_insert(range.priority);

@@ -1,11 +1,11 @@
 //! Counts the jobs that a node may still hand to its executor.
 //!
-//! The executor grants *credits*, and each job or chunk that goes to it spends one. An insert or a claim
-//! that starts jobs reserves their credits until it is answered.
+//! The executor grants *credits*. Each job or chunk that goes to the executor spends one credit. If
+//! an insert or a claim starts jobs, their credits stay reserved until the request is answered.
 //!
 //! An *urgent* job does not queue behind the jobs whose starts the executor has committed in
-//! advance. If there is no credit for it, it goes to the executor anyway, which later grants one
-//! credit fewer.
+//! advance. An urgent job goes to the executor even if there is no credit for it. In that case, the
+//! executor later grants one credit fewer.
 
 use crate::job::ClaimedJob;
 use crate::jobs::executor::DepartedJob;

@@ -145,8 +145,8 @@ impl ChunkBuffer {
         }
     }
 
-    /// Returns the earliest time at which each job with permits may have to release them. A chunk
-    /// that is not yet due is assumed to become due at `now`.
+    /// For each job with permits, returns the earliest time at which the job may have to release
+    /// them. A chunk that is not yet due is assumed to become due at `now`.
     pub(super) fn permit_deadlines(&self, now: Instant) -> SortedMap<JobId, Instant> {
         let mut deadlines = SortedMap::new();
         for chunk in self.chunks.values() {

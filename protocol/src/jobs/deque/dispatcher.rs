@@ -90,8 +90,8 @@ pub struct DequeConfig {
     pub steal_threshold: usize,
     /// The maximum number of jobs in one offer, from 1 to [`STEAL_BATCH_MAX`].
     pub max_steal_batch: usize,
-    /// With a value of n, every n-th time that another job would overtake the oldest job, the
-    /// oldest job runs instead, whatever its priority. 0 disables this.
+    /// Limits how often the oldest job is overtaken. With a value of n, the oldest job runs in
+    /// place of every n-th job that would overtake it, regardless of priority. 0 disables this.
     pub front_every: u32,
     /// The age from which a job runs before newer jobs of its priority.
     pub front_age_max: Duration,
@@ -158,8 +158,8 @@ struct ClaimInFlight {
 #[derive(Debug)]
 pub struct Dispatcher {
     owner: Owner,
-    /// How many times this node has lost its lease. If that happens while an insert is in flight,
-    /// the insert's claims are discarded.
+    /// How many times this node has lost its lease. If the lease is lost while an insert is in
+    /// flight, the insert's claims are discarded.
     epoch: u64,
     closed: bool,
     config: DequeConfig,
@@ -201,14 +201,14 @@ pub struct Dispatcher {
     has_grown: bool,
     /// When to notify thieves that jobs with a routing key have become stealable.
     hint_keyed_at: Option<Instant>,
-    /// The number of queued jobs with a routing key that had waited twice `affinity_wait` when
-    /// thieves were last notified of such jobs.
+    /// The number of overdue keyed jobs when thieves were last notified of keyed jobs. A queued job
+    /// with a routing key is overdue once it has waited twice `affinity_wait`.
     overdue_keyed: usize,
     /// The deque length at which stealing should begin, so that the deque does not run dry during a
     /// round trip.
     low_water: usize,
     /// Whether this node tries to steal once the deque is low and the store is empty. The flag
-    /// keeps a node from asking again after it found no work, and is set again after it found some.
+    /// keeps the node from asking again after it found no work. Finding work sets the flag again.
     may_steal: bool,
     /// Whether every slot had a job when the node last looked for work.
     was_busy: bool,
@@ -302,9 +302,9 @@ impl Dispatcher {
 
     /// Returns the number of queued jobs that any thief could get.
     ///
-    /// Recently queued jobs with a routing key are not counted, because requests that came too
-    /// early for them would use up the thieves' rate limits. Thieves are notified when those jobs
-    /// become stealable.
+    /// Recently queued jobs with a routing key are not counted. Thieves would request those jobs
+    /// too early, and use up their rate limits. Thieves are notified when the jobs become
+    /// stealable.
     pub fn stealable(&self) -> usize {
         if self.exclusions.suspect_routing.is_active {
             return 0;
@@ -313,8 +313,8 @@ impl Dispatcher {
         self.deque.stealable() - kept.saturating_sub(self.overdue_keyed)
     }
 
-    /// Returns the number of jobs in open steal offers, which no thief has confirmed and this node
-    /// has not taken back.
+    /// Returns the number of jobs in open steal offers. An offer is open until the thief confirms
+    /// it or this node takes it back.
     pub fn in_transit(&self) -> usize {
         self.transit.jobs()
     }
@@ -339,8 +339,8 @@ impl Dispatcher {
             || self.transit.contains(job)
     }
 
-    /// Removes the unstarted claims that this node holds from an audit, and notes the requests whose
-    /// replies may bring started jobs.
+    /// Updates an audit: removes the unstarted claims that this node holds, and notes the requests
+    /// whose replies may bring started jobs.
     pub fn audit(&self, audit: &mut Audit) {
         audit.forgotten.retain(|claim| !self.knows(&claim.job));
         audit.starting_since = self.budget.starting_since();
@@ -414,9 +414,9 @@ impl Dispatcher {
                 self.hint(now);
             }
         }
-        // While a claim is in flight, keep the completions for the next claim. If they were
-        // recorded separately, that claim could reach the store first, and miss the jobs that they
-        // unblock.
+        // While a claim is in flight, keep the completions for the next claim. If the completions
+        // were recorded separately, the next claim could reach the store before them. It would then
+        // miss the jobs that the completions unblock.
         if self.closed || self.claim.is_none() {
             self.return_handover();
         }

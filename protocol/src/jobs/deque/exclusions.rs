@@ -44,8 +44,8 @@ impl Exclusions {
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
-        // A claim cannot ask for crash suspects only. While the store may have more suspects,
-        // skipping a handler would skip them too, so no handler is skipped.
+        // A claim cannot ask for crash suspects only, and skipping a handler would skip its
+        // suspects too. No handler is therefore skipped while the store may have more suspects.
         if self.suspect_routing.is_active && !self.suspect_routing.expects_suspects {
             let handlers = peers.shared_handlers().cloned().map(ExcludedJobs::Handler);
             list.extend(handlers.map(|jobs| (jobs, Obstacle::Isolation)));

@@ -24,9 +24,9 @@ pub(super) struct KeyedSteals<'a> {
 }
 
 impl KeyedSteals<'_> {
-    /// Takes up to `max` jobs for `thief`. Jobs without a routing key come first. Up to `keyed_max`
-    /// jobs with a key follow, starting with those for whose keys the thief ranks best on the hash
-    /// ring.
+    /// Takes up to `max` jobs for `thief`. Jobs without a routing key come first, followed by up to
+    /// `keyed_max` jobs with a key. Keyed jobs are ordered by the thief's rank for their key on the
+    /// hash ring, best first.
     pub(super) fn steal(
         &self,
         deque: &mut Deque,
@@ -47,11 +47,11 @@ impl KeyedSteals<'_> {
     }
 
     /// Returns the thief's rank among the preferred nodes for a job's routing key. Returns `None`
-    /// if the job has no such key, or if the thief is not yet allowed to take it.
+    /// if the job has no routing key, or if the thief is not yet allowed to take the job.
     pub(super) fn rank(&self, entry: &DequeEntry, thief: &NodeId) -> Option<usize> {
         if entry.owned && self.now < entry.queued_at + self.wait / 2 {
-            // In the common case, a new job on its own node, no thief qualifies, so skip the lookup
-            // on the hash ring.
+            // Skip the lookup on the hash ring in the common case: no thief qualifies for a new job
+            // that is on its own node.
             return None;
         }
         let spec = &entry.job.spec;

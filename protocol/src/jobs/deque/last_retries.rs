@@ -1,10 +1,10 @@
 //! Keeps a broken node from reclaiming a job's last attempt after moving the job to an unlinked
 //! peer.
 //!
-//! The peer may get no nudge, and whichever node claims the job first gets it. If that is this
-//! node, it releases the job, and skips all jobs of that tenant and handler until the peers have
-//! had time to poll. The skipping ends as soon as such a job succeeds here, so a healthy node keeps
-//! its throughput.
+//! The peer may get no nudge, and the job goes to whichever node claims it first. If this node is
+//! first, it releases the job. It then skips all jobs of that tenant and handler until the peers
+//! have had time to poll. The skipping ends as soon as such a job succeeds here, so a healthy node
+//! keeps its throughput.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Lifelines: the peers whose steal requests found no work, and which this node notifies when it
-//! has some.
+//! Lifelines are the peers whose steal requests found no work. This node notifies them when it has
+//! work.
 //!
 //! A thief with no victim registers with a few fixed peers, using one request each, and then sends
 //! nothing more. In the original algorithm the busy node pushes work. Here it sends a hint and the
@@ -28,9 +28,9 @@ struct Lifeline {
 /// A bounded list of the peers whose steal requests found no work, oldest first. When it is full,
 /// the oldest is evicted.
 ///
-/// A peer is removed when it is offered jobs or dies. Sending it a hint does not remove it, because
-/// the hint may be lost or report too few jobs to be worth a steal. A peer gets another hint when
-/// the available jobs have doubled, or after [`HINT_AGAIN`]. The number of hints per second is thus
+/// A peer is removed when it is offered jobs or dies. A hint does not remove the peer, because the
+/// hint may be lost or report too few jobs to be worth a steal. A peer gets another hint when the
+/// available jobs have doubled, or after [`HINT_AGAIN`]. The number of hints per second is thus
 /// logarithmic in the deque's capacity.
 #[derive(Clone, Debug)]
 pub struct Lifelines {

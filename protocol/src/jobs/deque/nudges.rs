@@ -10,8 +10,8 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The peers that were nudged less than [`NUDGE_PAUSE`] ago. The first nudge to a peer is sent at
-/// once. Nudges during the pause are merged into at most two, which are sent at its end and start a
-/// new pause.
+/// once. Nudges during the pause are merged into at most two. The merged nudges are sent when the
+/// pause ends, and start a new pause.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nudges {
     /// For each peer, one pending nudge for due jobs and one for delayed jobs. Merging the two

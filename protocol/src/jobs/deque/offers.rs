@@ -149,8 +149,8 @@ impl InTransit {
 /// routing key.
 const JOB_BYTES: usize = 128 + 4 * NAME_BYTES_MAX + KEY_BYTES_MAX;
 
-/// Builds the frame that offers `jobs`. Only a job's claim is sent if its arguments are large, or
-/// if the frame's room for complete jobs is used up.
+/// Builds the frame that offers `jobs`. If a job's arguments are large, the frame carries only the
+/// job's claim. The same applies once the frame's room for complete jobs is used up.
 pub(crate) fn offer_frame(
     seq: u32,
     offer: u64,

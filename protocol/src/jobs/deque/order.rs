@@ -46,8 +46,8 @@ use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
 
-/// How much older than it is a job counts if it holds a permit that other jobs are waiting for.
-/// This also bounds how long such jobs can keep overtaking another job.
+/// The time that is added to a job's age if other jobs are waiting for its permit. This also bounds
+/// how long such permit holders can keep overtaking another job.
 const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// A job in the deque.
@@ -55,7 +55,8 @@ const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 pub struct DequeEntry {
     /// The job and its claim.
     pub job: ClaimedJob,
-    /// Whether this node owns the job's routing key or, if the job has none, accepted the job.
+    /// Whether this node owns the job's routing key. A job without a routing key is owned if this
+    /// node accepted it.
     pub owned: bool,
     /// When the job arrived on this node. A job that returns from an offer keeps this time.
     pub queued_at: Instant,
@@ -277,7 +278,8 @@ impl Deque {
         &self.gates
     }
 
-    /// Notes that a job has left the executor, after it held a slot for `ran` or without having run.
+    /// Notes that a job has left the executor. `ran` is how long the job held a slot, or `None` if
+    /// it never ran.
     pub fn leave(&mut self, now: Instant, job: &JobSpec, ran: Option<Duration>) {
         self.free_slot(now, job, &job.id, ran);
     }
@@ -308,13 +310,14 @@ impl Deque {
         self.limited(job) != Limited::default() || self.gates.has_limits_for(&job.tenant)
     }
 
-    /// Whether jobs of the tenant wait here, or may wait in the store until it is below its limits.
+    /// Returns `true` if jobs of the tenant wait in the deque. Also returns `true` if jobs may be
+    /// waiting in the store for the tenant to fall below its limits.
     pub fn is_awaited_by(&self, tenant: &Tenant) -> bool {
         self.tenants.has(tenant) || self.gates.is_awaited(tenant)
     }
 
-    /// Records that a job waits in the store. Returns `true` if a limit blocks it, in which case
-    /// [`Self::take_awaited`] reports when the limit clears.
+    /// Records that a job waits in the store. Returns `true` if a limit blocks the job. In that
+    /// case, [`Self::take_awaited`] reports when the limit clears.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
         let by_queue = self.gates.await_queue(job.terms.queue.as_ref(), job.priority);
         if !by_queue && self.gates.is_open_for(&job.handler) {
@@ -478,7 +481,7 @@ impl Deque {
         }
     }
 
-    /// Removes up to `max` jobs for a thief, whose handler and queue must satisfy `runs`.
+    /// Removes up to `max` jobs for a thief. Each job's handler and queue must satisfy `runs`.
     pub fn steal_where(
         &mut self,
         max: usize,
@@ -517,8 +520,8 @@ impl Deque {
         let mut jobs: Vec<DequeLocation> = jobs.collect();
         jobs.order_by_key(|job| Reverse(job.sort_key.1));
         if self.is_paused() {
-            // Each deferred tenant keeps its oldest job, because it has already had its turn in the
-            // store's round robin of tenants.
+            // Each deferred tenant keeps its oldest job, because that job has already had its turn
+            // in the store's round robin of tenants.
             let mut kept = SortedSet::new();
             jobs.reverse();
             jobs.retain(|job| {

@@ -2,12 +2,13 @@
 //!
 //! A claimed job holds a permit of each of its limits, whether or not it has a slot. A node that
 //! encounters such jobs therefore claims only as many as it will start soon, and releases any that
-//! wait too long. It claims again as soon as it frees a *scarce* permit, one that other jobs are
-//! waiting for.
+//! wait too long. A permit is *scarce* if other jobs are waiting for it. The node claims again as
+//! soon as it frees a scarce permit.
 //!
-//! A claim leaves a permit unused if there is a *rival*: an earlier job that needs it, in a lane
-//! that only other nodes serve. Those nodes may have no slot for the rival. If the permit stays
-//! unused, this node's claims *overtake* the lane for a while, and take the permits themselves.
+//! A claim leaves a permit unused if there is a *rival*. A rival is an earlier job that needs the
+//! permit, and whose lane is served only by other nodes. Those nodes may have no slot for the
+//! rival. If the permit stays unused, this node's claims *overtake* the lane for a while, and take
+//! the permits themselves.
 //!
 //! A node whose claims skip a tenant cannot tell whether that tenant's jobs are next in line for a
 //! permit. It therefore regularly lets its peers claim a freed permit first.
@@ -36,9 +37,9 @@ pub(crate) const SCARCE_WAIT_MAX: Duration = Duration::from_millis(250);
 /// short jobs.
 pub(crate) const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a node whose claims skip a tenant keeps reusing a scarce permit before it offers the
-/// permit to its peers. If no peer takes it, the permit is unused for twice [`RIVAL_CHECK`], or 4 %
-/// of this time.
+/// How long a node keeps reusing a scarce permit before offering the permit to its peers. This
+/// applies while the node's claims skip a tenant. If no peer takes the permit, it stays unused for
+/// twice [`RIVAL_CHECK`], which is 4 % of this time.
 const OFFER_EVERY: Duration = Duration::from_secs(1);
 
 /// How many times a node leaves a permit to the same job of another lane before it concludes that
@@ -76,8 +77,8 @@ struct Yield {
     /// The number of checks that found the permit unused. At [`RIVAL_CHECKS`], claims stop leaving
     /// permits to the lane.
     checks: u32,
-    /// The earliest time at which another check is counted. For an overtaken lane, the time at
-    /// which claims leave permits to it again.
+    /// The earliest time at which another check is counted. For an overtaken lane, this is instead
+    /// the time at which claims resume leaving permits to the lane.
     until: Instant,
 }
 
@@ -90,8 +91,9 @@ impl Yield {
 /// Tracks the permits that a node holds, frees and leaves to other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct PermitTracker {
-    /// For each kind of permit in [`WAITS`], when a claim last returned a job that holds one.
-    /// Cleared once claims have returned only jobs without that kind for `LIMITED_FOR`.
+    /// For each kind of permit in [`WAITS`], when a claim last returned a job with that kind. An
+    /// entry is cleared after `LIMITED_FOR` if claims have meanwhile returned only jobs without
+    /// that kind.
     seen_at: [Option<Instant>; 2],
     /// Whether a job has released its permit for lack of a slot, and no handler has returned since.
     is_stalled: bool,
@@ -111,8 +113,8 @@ pub(crate) struct PermitTracker {
 }
 
 impl PermitTracker {
-    /// Returns how many more jobs than it has credits the deque is allowed to hold, or `None` if
-    /// there is no such bound.
+    /// Returns by how many jobs the deque's length may exceed the credits, or `None` if there is no
+    /// such bound.
     pub(super) fn jobs_ahead(&self, pace: &ExecutorPace) -> Option<usize> {
         let (_, (_, wait)) = self.seen_at.iter().zip(WAITS).find(|(at, _)| at.is_some())?;
         Some(if self.is_stalled { 0 } else { pace.jobs_within(wait / 2) })

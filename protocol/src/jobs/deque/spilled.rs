@@ -1,12 +1,12 @@
-//! Remembers which tenants have jobs that were left in the store because the deque was full, so
-//! that a tenant's newer jobs do not overtake them.
+//! Remembers which tenants' jobs were left in the store because the deque was full. This keeps a
+//! tenant's newer jobs from overtaking those jobs.
 
 use crate::id::Tenant;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The maximum number of tenants for which a node individually remembers that jobs were left in the
-/// store, which takes about 100 KB. Further tenants share one entry.
+/// The maximum number of tenants that are individually remembered as having jobs left in the store.
+/// That many entries take about 100 KB. Further tenants share one entry.
 const SPILLED_TENANTS_MAX: usize = 1_024;
 
 /// The highest priority of each tenant's jobs that wait in the store for this node. The tenant's
@@ -42,8 +42,8 @@ impl Spilled {
         self.of_others = None;
     }
 
-    /// Whether a new job of `tenant` at `priority` would overtake one that waits in the store if it
-    /// entered the deque.
+    /// Whether adding a new job of `tenant` at `priority` to the deque would overtake a job that
+    /// waits in the store.
     pub(super) fn is_before(&self, tenant: &Tenant, priority: i16) -> bool {
         let waiting = self.by_tenant.get(tenant).copied();
         waiting.max(self.of_others).is_some_and(|waiting| priority <= waiting)

@@ -15,8 +15,8 @@ use crate::id::NodeId;
 use crate::jobs::roles::Roles;
 use crate::time::Instant;
 
-/// How long a node leaves suspects to another member: long enough for that member to claim them, or to
-/// be declared dead if it is the one that crashed.
+/// How long a node leaves suspects to another member. That member has enough time to claim them. If
+/// the member itself has crashed, the time is enough to declare it dead.
 const SUSPECTS_DEFERRED: Duration = Duration::from_secs(5);
 
 /// How long a node accepts crash suspects itself once [`SUSPECTS_DEFERRED`] has passed.
@@ -25,9 +25,10 @@ const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);
 /// Tracks whether this node reruns crash suspects itself or leaves them to another member.
 #[derive(Debug, Default)]
 pub(super) struct SuspectRouting {
-    /// Whether the executor is running a suspect alone, or is waiting to.
+    /// Whether the executor is running a suspect alone, or is waiting to run one.
     pub(super) is_active: bool,
-    /// Whether the last claim that returned jobs had a suspect, so that the store may have more.
+    /// Whether the last non-empty claim returned a suspect. If so, the store may have more
+    /// suspects.
     pub(super) expects_suspects: bool,
     /// The member that suspects are left to, and until when.
     deferred: Option<(NodeId, Instant)>,
@@ -47,8 +48,8 @@ impl SuspectRouting {
         self.deferred.is_some()
     }
 
-    /// Stops excluding suspects if the time is up or the suspect runner has changed. Returns
-    /// whether it did.
+    /// Stops excluding suspects if the time is up or the suspect runner has changed. Returns `true`
+    /// if the exclusion has just ended.
     pub(super) fn review(&mut self, now: Instant, roles: &Roles) -> bool {
         let is_over = |(runner, until): &mut (NodeId, Instant)| {
             *until <= now || roles.suspect_runner() != Some(runner)

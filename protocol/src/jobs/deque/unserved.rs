@@ -5,9 +5,9 @@
 //! one.
 //!
 //! Jobs from the command line or SQL pass through no node, so the store is also polled. The member
-//! with the lowest name polls every [`UNSERVED_EVERY`]. So does a node that has reported a handler
-//! as unserved, to notice when that handler's jobs are cancelled. All other nodes poll a tenth as
-//! often.
+//! with the lowest name polls every [`UNSERVED_EVERY`]. A node that has reported a handler as
+//! unserved polls just as often, to notice when that handler's jobs are cancelled. All other nodes
+//! poll a tenth as often.
 
 use std::time::Duration;
 

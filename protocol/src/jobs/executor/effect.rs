@@ -17,8 +17,9 @@ pub enum Input {
     Run(Assignment),
     /// Unstarted jobs to run in one slot. Together they spend one credit, which the last job holds.
     RunChunk(Vec<Assignment>),
-    /// Makes the executor itself record the completions of a [`ExecutorReport::Handover`], because
-    /// the dispatcher has no claim to send them with, or that claim has failed.
+    /// Makes the executor itself record the completions of a [`ExecutorReport::Handover`]. The
+    /// dispatcher sends this if it has no claim to carry the completions, or if that claim has
+    /// failed.
     Record(Vec<Serial>),
     /// The answer to [`ExecutorReport::Outlasted`]: the dispatcher returns this many unspent
     /// credits.
@@ -218,8 +219,8 @@ pub enum Effect {
         /// The job's serial number in this executor.
         serial: Serial,
     },
-    /// Tell the job's handler that the job is cancelled, and drop it if it does not return soon;
-    /// [`Input::Returned`] is the answer either way.
+    /// Notify the job's handler that the job is cancelled. Drop the handler if it does not return
+    /// soon. [`Input::Returned`] is the answer either way.
     Cancel {
         /// The job's serial number in this executor.
         serial: Serial,

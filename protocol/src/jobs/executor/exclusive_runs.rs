@@ -10,9 +10,9 @@
 //! can run alone while a long job is running. If each suspect waited separately for that job, the
 //! node would fill only one slot per [`EXCLUSIVE_RUN_MAX`].
 //!
-//! So once one job's wait times out, all waiting jobs start together, and exclusive runs are
-//! suspended until they and the jobs already running have finished. A crash during that time is
-//! charged to none of them, because none ran alone. Their attempt limits still apply.
+//! So once one job's wait times out, all waiting jobs start together. Exclusive runs are then
+//! suspended until those jobs and the already running jobs have finished. A crash during that time
+//! is charged to no job, because none ran alone. The jobs' attempt limits still apply.
 //!
 //! Invariant: a suspect delays other jobs by at most [`EXCLUSIVE_RUN_MAX`] before it starts, and by at
 //! most the same again afterwards. No job waits longer than [`EXCLUSIVE_RUNS_TOTAL_MAX`] for all suspects

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::report::Serial;
 use crate::time::Instant;
 
-/// The executor requests more jobs this long before its delayed completions must be sent, so that
-/// the new starts share a round trip with them. This allows for two messages between the node's
-/// actors and for a late timer.
+/// The executor requests more jobs this long before its delayed completions must be sent. The new
+/// starts can then share a round trip with those completions. The time allows for two messages
+/// between the node's actors and for a late timer.
 const REFILL_LEAD: Duration = Duration::from_millis(5);
 
 /// The requests that have not been sent yet.

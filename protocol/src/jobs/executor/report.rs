@@ -110,8 +110,9 @@ pub enum ExecutorReport {
     /// Jobs are taking longer than estimated. The dispatcher returns its unspent credits as
     /// [`Input::Repaid`](super::Input::Repaid), so that it stops starting jobs that find no slot.
     Outlasted,
-    /// These completions let other jobs start, whose priority is probably `priority`. The dispatcher
-    /// sends them to the store with a claim, or returns them as [`Input::Record`](super::Input::Record).
+    /// These completions let other jobs start. Those jobs probably have the priority `priority`.
+    /// The dispatcher sends the completions to the store with a claim, or returns them as
+    /// [`Input::Record`](super::Input::Record).
     Handover {
         /// The completions.
         completions: CompletionBatch,
@@ -124,10 +125,10 @@ pub enum ExecutorReport {
     /// The pairs of tenant and handler whose jobs currently cannot start, because one such job is
     /// blocking a thread.
     BlockedKinds(BlockedKinds),
-    /// Whether a crash suspect is running alone, or is waiting to. This report is sent only if the
-    /// node has peers.
+    /// Whether a crash suspect is running alone, or is waiting to run alone. This report is sent
+    /// only if the node has peers.
     ExclusiveRun(bool),
-    /// A job in the store has become claimable, or will after a delay.
+    /// A job in the store has become claimable, or will become claimable after a delay.
     Requeued(Nudge),
     /// A permit of a mesh-wide limit was freed, and no job was known to be waiting for it.
     PermitFreed,

@@ -31,9 +31,9 @@ impl Residents {
         self.all.contains(&serial)
     }
 
-    /// Returns `true` if the flow is allowed to wait in memory. A flow with a permit is not,
-    /// because it would keep the permit. Nor is a flow on its last attempt, because a crash would
-    /// use up that attempt.
+    /// Returns `true` if the flow is allowed to wait in memory. A flow with a permit is refused,
+    /// because it would keep the permit. A flow on its last attempt is also refused, because a
+    /// crash would use up that attempt.
     pub(super) fn has_room_for(&self, job: &ClaimedJob, slots: usize) -> bool {
         self.all.len() < slots.saturating_mul(RESIDENTS_PER_SLOT)
             && job.permit == Permit::None

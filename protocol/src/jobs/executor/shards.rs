@@ -5,9 +5,9 @@
 //! get the same subset (shuffle sharding). A tenant that blocks its own shards leaves the rest to
 //! other tenants.
 //!
-//! While a shard is blocked, its new jobs run elsewhere, except for jobs with the same tenant and
-//! handler as the blocker, which would block the next shard too. A tenant that is blocking a shard
-//! never gets the last free one.
+//! While a shard is blocked, its new jobs run elsewhere. Jobs with the same tenant and handler as
+//! the blocker are an exception, because they would block the next shard too. A tenant that is
+//! blocking a shard never gets the last free shard.
 
 use std::sync::Arc;
 

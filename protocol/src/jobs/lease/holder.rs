@@ -142,7 +142,8 @@ pub enum Effect {
     },
     /// A new generation is registered.
     GenerationChanged(Generation),
-    /// Stop this process, because another has registered the node's name with a newer generation.
+    /// Stop this process, because another process has registered the node's name with a newer
+    /// generation.
     Yield {
         /// The other process's generation.
         to: Generation,

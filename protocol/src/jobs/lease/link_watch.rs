@@ -7,9 +7,9 @@
 //! | reports twice that it cannot connect | for [`NO_STREAMS_KEPT`], on both sides |
 //!
 //! When a connection fails, the connecting node sends a report, and the target decides whether to
-//! unlink. Receiving the report proves to it that both nodes are running. A node that has missed
-//! two renewals no longer counts as live. Only the speed of jobs depends on these decisions, so a
-//! wrong one is harmless.
+//! unlink. The report's arrival proves to the target that both nodes are running. A node that has
+//! missed two renewals no longer counts as live. Only the speed of jobs depends on these decisions,
+//! so a wrong decision is harmless.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ const JOIN_GRACE: Duration = Duration::from_secs(1);
 /// a restart.
 const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
 
-/// The minimum time between two connection failures for both to count, because a node that has
-/// stalled receives several reports at once.
+/// Two connection failures count separately only if they are at least this far apart. The gap is
+/// needed because a node that has stalled receives several reports at once.
 const CONNECT_FAILURES_APART: Duration = Duration::from_secs(2);
 
 /// How long two members stay unlinked after their connections have failed. Each new attempt can
@@ -55,8 +55,8 @@ pub(super) enum LinkEffect {
 struct PeerLease {
     handlers: HandlersDigest,
     renewals: u64,
-    /// When a listing first showed the lease. `renewed_at` is when one first showed its current
-    /// renewal count.
+    /// When a listing first showed the lease. `renewed_at` is when a listing first showed the
+    /// lease's current renewal count.
     listed_at: Instant,
     renewed_at: Instant,
     is_overdue: bool,

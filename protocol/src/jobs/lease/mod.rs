@@ -9,10 +9,12 @@
 //!
 //! Invariant: a lease is reaped only after its holder's own deadline has passed. The holder
 //! measures the term from when it sent a renewal, which is before any observer can see that
-//! renewal. The holder shortens the term in case its clock is slow, and the observer lengthens it
-//! in case its clock is fast. The reap request also carries the renewal count that the observer
-//! saw, so a renewal in between makes it fail. The holder's term is stored with its lease, so the
-//! two nodes need not have the same one.
+//! renewal. The holder shortens the term in case its clock is slow, and the observer lengthens the
+//! term in case its clock is fast.
+//!
+//! The reap request also carries the renewal count that the observer saw, so a renewal in between
+//! makes the request fail. The holder's term is stored with its lease, so the two nodes need not
+//! have the same term.
 //!
 //! The invariant holds as long as the rates of any two clocks differ by at most
 //! [`LeaseConfig::drift_ppm`] and the clocks keep counting while a machine is suspended. Anything
@@ -104,7 +106,8 @@ impl LeaseConfig {
         Self::new(term, 1_000, term / 20)
     }
 
-    /// Returns the configuration by which to judge a lease whose holder has `term`, if that is known.
+    /// Returns the configuration by which to judge another node's lease. `term` is that node's
+    /// lease term, if known.
     pub fn of_holder(self, term: Option<Duration>) -> Self {
         Self { term: term.map_or(self.term, |term| term.clamp(TERM_MIN, TERM_MAX)), ..self }
     }

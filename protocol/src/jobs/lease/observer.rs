@@ -146,8 +146,8 @@ impl Observer {
             if owner == self.me {
                 continue;
             }
-            // If the holder's term is shorter than this node's, use this node's, because the
-            // shorter one would need more frequent scans.
+            // If the holder's term is shorter than this node's term, use the longer one. The
+            // shorter term would need more frequent scans.
             let unchanged = self.config.of_holder(term).unchanged().max(self.config.unchanged());
             let seen = match self.seen.get(&owner) {
                 // Renewal counts only grow, so a lower count comes from a stale listing.

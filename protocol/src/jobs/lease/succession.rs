@@ -1,7 +1,7 @@
 //! Decides whether a starting node may replace the lease that the store has under its id.
 //!
 //! The lease's holder may be alive but out of reach. The node therefore watches the lease as any
-//! [`Observer`](super::Observer) would, and never replaces one that is being renewed.
+//! [`Observer`](super::Observer) would, and never replaces a lease that is being renewed.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl Succession {
         Self { config, first: lease, expires: now + config.unchanged() }
     }
 
-    /// Determines the holder's status from a later reading of its lease, which is `None` if the
+    /// Determines the holder's status from a later reading of its lease. `lease` is `None` if the
     /// lease has ended.
     pub fn judge(&self, now: Instant, lease: Option<(Generation, u64)>) -> Predecessor {
         match lease {

@@ -1,9 +1,9 @@
 //! Schedules the first outcome lookups for newly created jobs, and for every job that a client
 //! awaits.
 //!
-//! Most awaited jobs are short, so a job is looked up after 25 ms, and then at doubling intervals
-//! until they reach that of the regular poll. All lookup times are multiples of 25 ms (*ticks*), so
-//! that jobs share their lookups whenever they arrive.
+//! Most awaited jobs are short, so a job is first looked up after 25 ms. The interval then doubles
+//! until it reaches the regular poll interval. All lookup times are multiples of 25 ms (*ticks*),
+//! so that jobs share their lookups regardless of their arrival times.
 
 use std::time::Duration;
 

@@ -44,8 +44,8 @@ struct Estimate {
 #[derive(Debug)]
 struct PacedJob {
     handler: &'static str,
-    /// The handler's estimate when the wait began. This job's update starts from it, so that the
-    /// updates of concurrent jobs do not multiply.
+    /// The handler's estimate when the wait began. This job's update is based on this value, so
+    /// that the updates of concurrent jobs do not multiply.
     began_with: Estimate,
     misses: u32,
     is_asked: bool,

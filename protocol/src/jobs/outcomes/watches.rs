@@ -1,5 +1,5 @@
-//! A *watch* is a request to be notified through the store when a job finishes. Watches let a
-//! process learn of outcomes on nodes that cannot send it a datagram.
+//! A *watch* is a request to be notified through the store when a job finishes. With watches, a
+//! process learns of outcomes even from nodes whose datagrams cannot reach it.
 //!
 //! The waiting process sends the ids of its jobs to all nodes, because any of them may finish a
 //! job. Watches are not stored, and a job that nobody awaits causes no notification.
@@ -24,8 +24,8 @@ const WATCHES_MAX: usize = 1 << 14;
 /// the job's outcome by polling.
 const WATCHERS_MAX: usize = 16;
 
-/// How long sending a watch is delayed if the outcome is likely to arrive without one. A short job
-/// has finished by then.
+/// How long to delay sending a watch if the outcome is likely to arrive anyway. A short job has
+/// finished by then.
 const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The watches that this process has to send.

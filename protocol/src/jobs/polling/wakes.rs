@@ -1,10 +1,10 @@
 //! Limits how often a node sends a *wake*: a nudge to every peer in its group, the nodes with the
 //! same handlers.
 //!
-//! A wake reaches the whole group, so a received wake counts like a sent one: it starts a pause
+//! A wake reaches the whole group, so a received wake counts like a sent one. It starts a pause
 //! without wakes, and replaces any wake that this node was about to send. A wake that is requested
-//! during the pause is sent at its end. Receivers pause for longer than the sender, each by a
-//! different amount, so that usually only one of them sends the next wake.
+//! during the pause is sent when the pause ends. Receivers pause for longer than the sender, each
+//! by a different amount, so that usually only one of them sends the next wake.
 
 use std::time::Duration;
 

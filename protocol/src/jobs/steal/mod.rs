@@ -6,7 +6,7 @@
 //! the thieves that got nothing, and [`RateLimit`] limits each peer's requests.
 //!
 //! A claim changes hands through a single compare-and-set in the store. Whichever message is lost,
-//! the job has exactly one owner, and one of the two nodes finds out which.
+//! the job has exactly one owner, and one of the two nodes finds out who that owner is.
 
 mod effect;
 mod peers;

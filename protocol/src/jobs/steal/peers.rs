@@ -211,7 +211,8 @@ impl KnownPeers {
     }
 
     /// Returns the timeout for a request to `id`. It is three times the RFC 6298 timeout, to allow
-    /// for connecting and a handshake, or the maximum if no round trip has been measured.
+    /// for connecting and a handshake. If no round trip has been measured, returns the maximum
+    /// timeout.
     pub(super) fn ask_timeout(&self, id: &NodeId) -> Duration {
         let measured = self.answers.of(id).and(self.answers.timeout(id));
         measured.map_or(ASK_TIMEOUT, |one| (3 * one).clamp(ASK_TIMEOUT_MIN, ASK_TIMEOUT))
@@ -242,7 +243,8 @@ impl KnownPeers {
             .collect()
     }
 
-    /// Iterates over the peers that this node has yet to ask to notify it of new work.
+    /// Iterates over the peers with which this node has yet to register as a lifeline. Registering
+    /// requests a notification of new work.
     pub(super) fn lifelines(&self, now: Instant) -> impl Iterator<Item = &NodeId> {
         self.lifelines.iter().filter(move |id| self.is_missing(id) && !self.is_avoided(now, id))
     }

@@ -8,8 +8,8 @@
 //! A thief that is far from its victims requests work before its deque is empty. It sets the
 //! deque's low-water mark to the number of jobs that the node completes during one steal.
 //!
-//! The thief sends no requests while a transfer is in flight, because the result determines whether
-//! the deque is still low, and because victims rate-limit their peers. Whatever the transfer's
+//! The thief sends no requests while a transfer is in flight. The transfer's result determines
+//! whether the deque is still low, and victims rate-limit their peers. Whatever the transfer's
 //! outcome, its unused space is released. If a victim is still worth asking, the deque decides
 //! whether to grant more space.
 //!
@@ -409,8 +409,8 @@ impl Thief {
         open.first().map(|id| ((*id).clone(), open.len(), true))
     }
 
-    /// Sends steal requests for the available deque space, and releases the space that is left.
-    /// Requests more space if it runs out while a victim is still worth asking.
+    /// Sends steal requests for the available deque space, and releases the space that is left. If
+    /// the space runs out while a victim is still worth asking, requests more space.
     fn send_requests(&mut self) {
         while self.may_ask() && self.asks.len() < self.config.asks_max {
             if self.space == 0 && self.acquiring {

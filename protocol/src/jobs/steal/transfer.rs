@@ -16,9 +16,10 @@ use crate::wire::stream::OfferedJob;
 /// result.
 const TRANSFER_TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-/// The maximum number of times that a thief reads its claims from the store to learn the result of
-/// a transfer whose response was lost. After that it gives up. The jobs are then recovered when the
-/// victim takes them back, or by this node's periodic audit of its claims.
+/// The maximum number of read-backs per transfer. If a transfer's response is lost, the thief reads
+/// its claims back from the store to learn the result. After this many tries, the thief gives up.
+/// The jobs are then recovered when the victim takes them back, or by this node's periodic audit of
+/// its claims.
 pub(super) const READ_BACK_TRIES_MAX: u32 = 5;
 
 /// The error of a transfer or a read-back.
@@ -126,7 +127,8 @@ impl Transfers {
         }
     }
 
-    /// Concludes a transfer from the unstarted claims that this node holds, read after it was sent.
+    /// Concludes a transfer from `held`, the unstarted claims that this node holds. Those claims
+    /// were read after the transfer was sent.
     ///
     /// A fencing token can have grown by more than one, for example after a database failover. The
     /// job then still counts as taken from the victim. But it may have run since the offer, so the
@@ -146,8 +148,8 @@ impl Transfers {
         self.conclude(key, moved)
     }
 
-    /// Returns a read-back request for each overdue transfer, or its reserved space if the transfer
-    /// is abandoned.
+    /// Returns a read-back request for each overdue transfer. For an abandoned transfer, returns
+    /// the reserved space instead.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<Result<Effect, usize>> {
         let overdue = |transfer: &PendingTransfer| transfer.deadline <= now;
         let keys: Vec<OfferKey> = self

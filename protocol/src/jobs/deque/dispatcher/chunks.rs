@@ -1,12 +1,13 @@
 //! Fills the chunks of batch handlers, and decides when each goes to the executor.
 //!
-//! A job joins a chunk at the moment when it would have gone to the executor, but spends no credit
-//! and stays an unstarted claim. A node whose slots are busy therefore fills no chunks. A due chunk
-//! gets the next credit for which its tenant and its queue have a slot, unless a higher priority is
-//! queued.
+//! A job joins a chunk at the moment when the job would have gone to the executor. A node whose
+//! slots are busy therefore fills no chunks. The job spends no credit and stays an unstarted claim.
 //!
-//! The node is not notified when a claimed job is cancelled, expires or is paused. The store refuses its
-//! start, and the chunk runs without it.
+//! A due chunk gets the next credit if its tenant and its queue have a slot, and no higher priority
+//! is queued.
+//!
+//! The node is not notified when a claimed job is cancelled, expires or is paused. The store
+//! refuses to start such a job, and the chunk runs without that job.
 
 use std::sync::Arc;
 

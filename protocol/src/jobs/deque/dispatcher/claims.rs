@@ -37,9 +37,9 @@ pub(super) fn share(capacity: usize, peers: usize) -> usize {
 }
 
 impl Dispatcher {
-    /// Claims the *successors* of finished jobs: the jobs that wait for the scarce permits that
-    /// those have freed. This runs before queued jobs are dispatched, so that the successors get
-    /// the new credits.
+    /// Claims the *successors* of finished jobs. A successor waits for a scarce permit that a
+    /// finished job has freed. This runs before queued jobs are dispatched, so that the successors
+    /// get the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
         let Some((freed, priority)) = self.permit_tracker.take_freed() else { return };
         // Update the per-node limits first: a tenant may have been excluded only because of the
@@ -133,8 +133,8 @@ impl Dispatcher {
         !self.closed && queued <= mark && self.jobs_ahead().is_none_or(is_short_of)
     }
 
-    /// Returns how many more jobs than it has credits the deque is allowed to hold, or `None` if
-    /// there is no such bound.
+    /// Returns by how many jobs the deque's length may exceed the credits, or `None` if there is no
+    /// such bound.
     fn jobs_ahead(&self) -> Option<usize> {
         let of_limits = self.permit_tracker.jobs_ahead(&self.pace);
         of_limits.into_iter().chain(self.unlinked_ahead(self.chunk_size)).min()
@@ -143,8 +143,8 @@ impl Dispatcher {
     /// Returns the number of jobs that the node needs to keep its slots busy. A claim takes at most
     /// this many jobs that are reserved for other nodes.
     ///
-    /// The number is unbounded if the claim fetches jobs for another tenant whose turn it is, or a
-    /// job whose priority `above` is higher than that of a queued job.
+    /// The number is unbounded in two cases. Either the claim fetches jobs for another tenant whose
+    /// turn it is, or the claim fetches a job whose priority (`above`) outranks a queued job.
     fn need(&self, above: Option<i16>) -> usize {
         if self.outranks(above) || self.deque.is_paused() {
             return DEQUE_CAPACITY_MAX;
@@ -279,8 +279,8 @@ impl Dispatcher {
             return self.effects.extend(release.map(Effect::Release));
         }
         let Some(Claimed { jobs, left, rivals }) = answer else {
-            // The claim failed. Remember the priority that triggered it, so that the retry makes
-            // room for that job even in a full deque.
+            // The claim failed. Remember the priority of the job that triggered the claim, so that
+            // the retry makes room for that job even in a full deque.
             if claim.trigger.priority.is_some() {
                 self.poller.changed(claim.trigger.priority);
             }

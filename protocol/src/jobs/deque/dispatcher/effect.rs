@@ -75,8 +75,8 @@ pub struct OfferPlan {
 }
 
 impl OfferPlan {
-    /// Builds the reply to request `seq`. It always fits into a frame, because large jobs are sent
-    /// by reference for the thief to read from the store.
+    /// Builds the reply to request `seq`. The reply always fits into a frame, because large jobs
+    /// are sent by reference. The thief reads those jobs from the store.
     pub fn into_frame(self, seq: u32, load: Option<LoadReport>) -> Offer {
         offer_frame(seq, self.offer, self.jobs, self.expires_after, load)
     }
@@ -129,7 +129,8 @@ pub enum Input {
     /// Releases this many unused units of acquired space.
     Release(usize),
     /// The number of queued jobs at or below which to look for more, so that the deque does not run
-    /// dry during a round trip. Never over half of the capacity, nor below the steal threshold.
+    /// dry during a round trip. The value in effect is never over half of the capacity, nor below
+    /// the steal threshold.
     LowWater(usize),
     /// A member has sent a datagram about failure rates.
     Survey(NodeId, Survey),
@@ -196,7 +197,7 @@ pub enum Effect {
     },
     /// Read the handler set with this hash from the store; [`Input::Handlers`] is the answer.
     ReadHandlers(HandlersDigest),
-    /// Ask the store for handlers with waiting jobs that are in none of these sets;
+    /// Ask the store which handlers have waiting jobs but are in none of these sets;
     /// [`Input::Unserved`] is the answer.
     ReadUnserved {
         /// The handler sets of the present members, including this node.

@@ -55,9 +55,10 @@ impl Dispatcher {
         Ok(specs.into_iter().map(|spec| self.plan(now, spec, now_unix_ms)).collect())
     }
 
-    /// Plans the inserts of the children that a flow's step starts, like those of any new jobs, up
-    /// to the deque's capacity. Makes the step claim the children that can run here soon. The
-    /// caller must report the plans' results as it does after [`enqueue`](Self::enqueue).
+    /// Plans the inserts of the children that a flow's step starts. Children are planned like any
+    /// new jobs, but only up to the deque's capacity. Makes the step claim the children that can
+    /// run here soon. The caller must report the plans' results as it does after
+    /// [`enqueue`](Self::enqueue).
     ///
     /// Children are never refused. Those without a plan are inserted as unclaimed, and the store
     /// notifies their nodes.

@@ -1,5 +1,5 @@
-//! Decides whether a job is allowed to start on this node, and releases the jobs that are not to
-//! the store.
+//! Decides whether a job is allowed to start on this node. A job that is not allowed to start is
+//! released to the store.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ impl Dispatcher {
         if self.closed {
             return Some(Obstacle::Draining);
         }
-        // The node can receive jobs that it does not serve. A victim may have offered one based on
-        // the queues that this node served before a restart, and an audit may recover an actor's
+        // The node can receive jobs that it does not serve. A victim may have based its offer on
+        // the queues that this node served before a restart. An audit may also recover an actor's
         // message.
         if !self.placement.runners().here().serves(job.terms.queue.as_ref())
             || self.is_hosted(&job.handler)
@@ -156,8 +156,8 @@ impl Dispatcher {
     }
 
     /// Releases the jobs that a per-node limit has blocked for too long although slots are free.
-    /// The node does not look busy, so no peer would steal them. Once they are back in the store, a
-    /// node that can start them claims them.
+    /// The node does not look busy, so no peer would steal those jobs. Once the jobs are back in
+    /// the store, they are claimed by a node that can start them.
     pub(super) fn release_hidden(&mut self, now: Instant) {
         let is_hiding = self.deque.stealable() > 0
             && self.deque.len() + self.budget.in_executor() <= self.pace.slots

@@ -124,8 +124,8 @@ impl Dispatcher {
     // The start budget.
 
     /// Returns `true` if a store request is allowed to mark `job` as started before this node has
-    /// seen the answer. With `None`, the question is about any jobs that a claim finds. This saves
-    /// a commit, but skips the checks of the deque and the executor.
+    /// seen the answer. If `job` is `None`, the result applies to any jobs that a claim finds.
+    /// Starting early saves a commit, but skips the checks of the deque and the executor.
     pub(super) fn may_start_early(&self, job: Option<&JobSpec>) -> bool {
         let shares = self.deque.shares();
         let is_unrestricted = match job {
@@ -191,8 +191,8 @@ impl Dispatcher {
             }
             ExecutorReport::Resumed(job) => {
                 self.deque.bypass(now, &job);
-                // The executor has already counted a credit for the resumed flow, so if `enter`
-                // spends another, give that one back.
+                // The executor has already counted a credit for the resumed flow. If `enter` spends
+                // a second credit, give the second one back.
                 if self.budget.enter(&job, false) {
                     self.to_executor.push(executor::Input::Repaid(1));
                 }

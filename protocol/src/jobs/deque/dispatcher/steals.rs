@@ -11,8 +11,8 @@ use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
 
 impl Dispatcher {
-    /// Acquires space for a steal. Returns 0 if the deque is not low, has no room, or this node is
-    /// leaving jobs to its peers.
+    /// Acquires space for a steal. Returns 0 if the deque is not low, if the deque has no room, or
+    /// if this node is leaving jobs to its peers.
     pub fn acquire_to_steal(&mut self, now: Instant) -> usize {
         let may_steal = self.is_low() && !self.exclusions.leaves_jobs();
         let space = if may_steal { self.acquire(now, usize::MAX) } else { 0 };
@@ -87,7 +87,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notifies the thieves that wait for work of the number of jobs that each could steal.
+    /// Notifies the thieves that wait for work. Each hint has the number of jobs that its thief
+    /// could steal.
     pub(super) fn hint(&mut self, now: Instant) {
         if self.exclusions.suspect_routing.is_active {
             return;

@@ -1,9 +1,9 @@
 //! Bounds the deque of a node whose unlinked peers could run its jobs.
 //!
 //! Such peers cannot steal, so the store is the shared queue. The node takes one job per credit,
-//! plus [`UNLINKED_AHEAD`] of work. That extra work is no job at all if jobs are long, and a full
-//! deque if they are short. The other jobs stay unclaimed, and the node wakes its peers as it does
-//! with a full deque.
+//! plus [`UNLINKED_AHEAD`] of work. With long jobs, that extra work amounts to zero jobs. With
+//! short jobs, it fills the deque. The other jobs stay unclaimed, and the node wakes its peers as
+//! it does with a full deque.
 
 use std::time::Duration;
 
@@ -37,8 +37,8 @@ impl Dispatcher {
         }
     }
 
-    /// Returns how many more jobs than it has credits the deque is allowed to hold, given that one
-    /// credit starts `chunk_size` jobs. Returns `None` if every peer can steal.
+    /// Returns by how many jobs the deque's length may exceed the credits. One credit starts
+    /// `chunk_size` jobs. Returns `None` if every peer can steal.
     pub(super) fn unlinked_ahead(&self, chunk_size: usize) -> Option<usize> {
         (!self.unlinked.is_empty()).then(|| {
             let soon = if self.permit_tracker.is_stalled() {
@@ -57,8 +57,8 @@ impl Dispatcher {
         self.chunk_buffer.rule(job).map_or(1, |rule| rule.max_jobs)
     }
 
-    /// Returns `true` if a new job would have to wait in this deque, where unlinked peers cannot
-    /// get it.
+    /// Returns `true` if a new job would have to wait in this deque, out of the reach of unlinked
+    /// peers.
     pub(super) fn would_hoard(&self, job: &JobSpec) -> bool {
         if self.unlinked.is_empty() || job.pinned || self.is_quiet(job) {
             return false;
