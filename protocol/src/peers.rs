@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_keeps_being_passed_on_visits_every_member_that_has_its_handler() {
+    fn repeatedly_forwarded_job_visits_every_member_in_turn() {
         let mut first_choices = SortedSet::new();
         for job in (0..50).map(spec) {
             let mut path = vec![node("a")];

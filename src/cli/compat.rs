@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn older_spellings_combine_with_current_flags() {
+    fn legacy_flags_can_be_combined_with_current_flags() {
         for global in ["--log-format json", "--log-format=json"] {
             assert_settings(&format!("{global} node --no-steal --id a"), &["stealing = false"]);
         }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn other_commands_and_values_are_not_translated() {
+    fn legacy_flag_translation_applies_only_to_node_flags() {
         for line in ["", "demo node --no-steal", "status node", "node --mesh=--no-steal --slots 3"]
         {
             assert_eq!(translate(words(line)), words(line).collect::<Vec<_>>());
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn help_and_version_flags_are_kept() {
+    fn help_and_version_flags_are_recognized() {
         for line in ["-h", "--help", "help", "help node", "node -h", "demo -h", "status --help"] {
             assert_eq!(parse(line).unwrap_err().kind(), ErrorKind::DisplayHelp, "{line}");
         }

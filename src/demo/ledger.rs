@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn outcome_read_from_the_database_and_then_reported_by_a_node_is_counted_once() {
+    fn outcome_is_counted_once_if_both_the_database_and_a_node_report_it() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
         // Even the job's start is reported after the lookup.
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn database_outcome_and_node_report_count_twice_if_their_attempts_differ() {
+    fn outcomes_of_different_attempts_are_counted_separately() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 2, &answer(), 0);
         ledger.record_event(1, &ended(2, 0, Some(answer())));

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_time_bucket_gets_the_fraction_of_it_that_an_interval_covers() {
+    fn interval_is_split_proportionally_across_time_buckets() {
         let mut buckets = [0.0; 4];
         for run in [(50, 225), (100, 200), (310, 310)] {
             spread(&mut buckets, 100, run);

@@ -73,7 +73,7 @@ mod tests {
     use super::encode;
 
     #[test]
-    fn value_that_json_would_change_is_refused() {
+    fn encode_rejects_values_that_do_not_round_trip_through_json() {
         for json in [encode(&Some(f64::NAN)), encode(&Some(())), encode(&[Some(None::<u8>)])] {
             assert!(json.is_err(), "{json:?}");
         }

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn blocking_handler_that_gets_no_thread_does_not_use_up_an_attempt() {
+    async fn blocking_job_loses_no_attempt_if_no_thread_is_available() {
         let end = |at_most_once| {
             let (begins, begun) = oneshot::channel();
             // The pool drops queued functions like this if it cannot start a thread.

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn start_futures_implement_send_unless_they_need_an_actix_system() {
+    fn own_thread_start_test_mesh_start_and_client_connect_are_send() {
         fn assert_send(_: impl Send) {}
         assert_send(Mesh::builder("a").start_on_own_thread());
         assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));

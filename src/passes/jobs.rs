@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempt_that_could_not_start_is_not_reported_as_snoozed_by_a_worker() {
+    fn not_started_status_round_trips_through_a_worker_reply() {
         let end = AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO };
         assert_eq!(AttemptEnd::from(WorkerReply::from(end.clone())), end);
     }

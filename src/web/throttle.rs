@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_are_delayed_once_the_credit_from_idle_time_is_used_up() {
+    fn reads_are_throttled_after_an_initial_burst() {
         let (took, mut now, mut earliest_start) =
             (Duration::from_millis(500), Instant::now(), None);
         let mut pauses_ms = |idle: Duration| {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_after_a_bounded_read_is_capped_even_if_a_store_outage_slowed_it() {
+    fn throttle_delay_is_capped_after_a_very_slow_read() {
         let (started, took) = (Instant::now(), Duration::from_secs(30));
         let pause = |max| next_start(Some(started), started, took, max) - (started + took);
         assert_eq!([pause(Some(PAUSE_MAX)), pause(None)], [PAUSE_MAX, 3 * took]);

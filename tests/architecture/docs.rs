@@ -127,7 +127,7 @@ fn no_handwritten_page_exceeds_the_size_limit() {
 }
 
 #[test]
-fn reference_of_routes_matches_the_openapi_file() {
+fn route_reference_page_matches_the_openapi_file() {
     let api: Value = serde_json::from_str(include_str!("../../src/web/api/openapi.json")).unwrap();
     let paths: BTreeMap<_, _> = api["paths"].as_object().unwrap().iter().collect();
     let mut table = String::from("| Route | Purpose |\n|---|---|\n");

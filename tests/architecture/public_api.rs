@@ -240,7 +240,7 @@ fn public_api_matches_golden_file() {
 }
 
 #[test]
-fn crate_root_has_few_documented_names_and_hidden_aliases_only_for_released_names() {
+fn crate_root_has_few_exports_and_hides_only_released_names() {
     let syntax = syn::parse_file(include_str!("../../src/lib.rs")).unwrap();
     let root = &SourceFile { path: "src/lib.rs".into(), module: Vec::new(), syntax };
     let documented = exports_where(root, |attributes| !is_hidden(attributes)).len();
@@ -394,7 +394,7 @@ fn removed(released: &str, current: &str) -> Vec<String> {
 }
 
 #[test]
-fn released_public_api_exists() {
+fn crate_keeps_the_whole_released_public_api() {
     let folders = std::fs::read_dir(workspace().join("tests/released")).unwrap();
     let mut releases: Vec<_> = folders.map(|entry| entry.unwrap().path()).collect();
     releases.retain(|path| path.is_dir() && !path.ends_with("stores"));

@@ -108,7 +108,7 @@ fn last(path: &syn::Path) -> String {
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
-async fn every_recipient_that_an_actor_holds_is_in_the_wiring_record() {
+async fn wiring_record_lists_every_recipient_of_every_actor() {
     let mut recorded_of: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let record = recorded().await;
     for edge in &record.edges {

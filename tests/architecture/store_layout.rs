@@ -32,7 +32,7 @@ fn implementations(root: &str, header: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn each_store_request_is_defined_and_implemented_at_the_same_relative_path() {
+fn all_stores_use_the_same_file_layout_for_their_requests() {
     let requests = implementations(REQUESTS, "impl Request for ");
     for (root, header) in [
         (MODEL, "impl Apply<"),

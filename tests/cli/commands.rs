@@ -59,7 +59,7 @@ fn script_exit_status_determines_outcome() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_command_is_killed_before_its_node_when_memory_runs_out() {
+fn command_runs_with_the_maximum_oom_score() {
     let script = Script::new("#!/bin/sh\ncat /proc/self/oom_score_adj", "");
     assert_eq!(script.run("0")["result"], 1_000);
 }
@@ -97,7 +97,7 @@ fn output_is_kept_if_a_child_process_forwards_it_after_the_command_exits() {
 }
 
 #[test]
-fn at_the_drain_limit_a_command_gets_sigterm_and_its_job_runs_again() {
+fn drain_timeout_terminates_a_command_and_requeues_its_job() {
     let text = "#!/bin/sh\n[ -e clean ] && exec echo $JOB_ATTEMPT\n\
                 trap 'sleep 0.3; touch clean; exit 0' TERM\nsleep 100 & echo $! >pid\nwait";
     let script = Script::new(text, "--drain 100ms --cancel-grace 1m");
@@ -203,7 +203,7 @@ fn background_children_do_not_block_job_completion() {
 }
 
 #[test]
-fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
+fn command_gets_its_grace_period_even_with_redirected_output() {
     let shell = ShellDir::new();
     let text = "trap 'sleep 0.3; touch clean.$JOB_ID; exit 1' TERM\n\
                 sh -c 'touch began.$JOB_ID; exec sleep 100' & wait";
@@ -231,7 +231,7 @@ fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
 }
 
 #[test]
-fn node_started_without_an_id_runs_due_and_interrupted_jobs_until_idle() {
+fn until_idle_flag_runs_due_and_interrupted_jobs_before_exiting() {
     let script = Script::new(HANGS, "--slots 1 --lease-term 3s");
     let ids = [(); 3].map(|()| script.enqueue(""));
     script.shell.until("test -s pid");

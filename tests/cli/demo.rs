@@ -348,7 +348,7 @@ fn assert_ended(connections: Vec<UnixStream>) {
 }
 
 #[test]
-fn an_interrupt_leaves_no_process_and_no_folder() {
+fn interrupted_demo_cleans_up_its_processes_and_temporary_folder() {
     let (dir, temp) = (files(4), temp());
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let mut run = MidRun::start(temp.path(), dir.path());

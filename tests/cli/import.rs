@@ -271,7 +271,7 @@ fn a_csv_file_with_an_ambiguous_header_is_refused() {
 }
 
 #[test]
-fn a_long_object_after_invalid_ones_is_stored() {
+fn import_accepts_a_multiline_object_after_invalid_lines() {
     let text = format!("{{'a'}}\n{{'b'}}\n{:#}", json!({ "arguments": vec![0; 200] }));
     let it = Importer::new().import("in", text, &["a"]);
     assert_eq!((it.arguments.len(), it.stderr.lines().count()), (1, 2), "{it:?}");
@@ -379,7 +379,7 @@ fn reimported_job_counts_as_a_duplicate_even_if_its_prerequisite_is_missing() {
 }
 
 #[test]
-fn interrupted_import_lists_jobs_that_await_prerequisites_and_the_line_to_resume_at() {
+fn interrupted_import_reports_skipped_jobs_and_where_to_resume() {
     let temp = database();
     let mut import = meshwork(temp.path(), &["enqueue", "a", "--from", "-"]);
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -398,7 +398,7 @@ fn interrupted_import_lists_jobs_that_await_prerequisites_and_the_line_to_resume
 }
 
 #[test]
-fn import_reports_a_job_held_for_its_prerequisite_if_stopped_while_storing_it() {
+fn interrupted_import_reports_a_dependent_job_that_was_being_stored() {
     let temp = database();
     let db = rusqlite::Connection::open(temp.path().join("meshwork.db")).unwrap();
     let full = "CREATE TRIGGER full BEFORE INSERT ON jobs WHEN new.arguments = '\"held\"'

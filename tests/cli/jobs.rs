@@ -145,7 +145,7 @@ fn jobs_are_filtered_by_date() {
 }
 
 #[test]
-fn a_long_listing_is_printed_while_it_is_read() {
+fn long_job_listing_is_streamed_instead_of_buffered() {
     let temp = database();
     let temp = temp.path();
     fs::write(temp.join("jobs"), "{}\n".repeat(3_500)).expect("a file");
@@ -187,7 +187,7 @@ fn database_path_that_contains_an_unexpanded_variable_is_rejected() {
 }
 
 #[test]
-fn migrate_adds_a_store_to_the_file_of_an_application_only_on_request() {
+fn migrate_requires_the_shared_file_flag_for_an_application_database() {
     for (flag, variable) in [(&["--shared-file"][..], "false"), (&[][..], "true")] {
         let temp = tempfile::tempdir().expect("a folder");
         let temp = temp.path();
@@ -337,7 +337,7 @@ fn import_without_a_store(temp: &Path) -> (Child, BufReader<ChildStderr>, String
 }
 
 #[test]
-fn an_import_outlives_an_outage_of_its_store() {
+fn import_resumes_after_a_store_outage() {
     let temp = database();
     let temp = temp.path();
     let other = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");

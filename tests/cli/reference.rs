@@ -47,7 +47,7 @@ fn describe(sandbox: &Sandbox, command: &[&str], page: &mut String) {
 }
 
 #[test]
-fn reference_of_commands_matches_the_help_texts() {
+fn cli_reference_page_matches_the_help_texts() {
     let mut page = String::new();
     describe(&Sandbox::default(), &[], &mut page);
     assert_generated("docs/reference/cli.md", "commands", &page);

@@ -260,7 +260,7 @@ fn error_names_invalid_variable_or_flag() {
 }
 
 #[test]
-fn printed_config_of_a_node_without_an_id_omits_the_id_and_binds_any_free_port() {
+fn printed_config_defaults_to_port_zero_if_no_node_id_is_set() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     for (args, id, port) in [
         (&[][..], "# id: the host name", 0),

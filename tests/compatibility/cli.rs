@@ -56,7 +56,7 @@ fn is_accepted(sandbox: &Sandbox, fact: &str) -> bool {
 }
 
 #[test]
-fn released_commands_and_flags_exist() {
+fn cli_keeps_all_released_commands_and_flags() {
     let sandbox = Sandbox::default();
     let script = sandbox.run(&["completions", "bash"]).stdout;
     let mut facts = completed(&String::from_utf8(script).unwrap());

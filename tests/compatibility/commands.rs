@@ -18,7 +18,7 @@ pub(crate) fn job(number: u32) -> String {
 }
 
 #[test]
-fn released_json_of_job_commands_exists() {
+fn job_command_json_keeps_all_released_fields() {
     let sandbox = Sandbox::default();
     fs::write(sandbox.path("meshwork.db"), fs::read(store_file("sqlite-6.db")).unwrap()).unwrap();
     sandbox.json(&["migrate", "--json"]);
@@ -61,7 +61,7 @@ fn released_json_of_job_commands_exists() {
 }
 
 #[test]
-fn released_json_of_tools_exists() {
+fn json_of_sim_doctor_and_passes_keeps_all_released_fields() {
     let sandbox = Sandbox::default();
     let mut facts = Facts::new();
     let sim = ["sim", "--nodes=4", "--runs=1", "--periods=1", "--partition=0.25", "--json"];
@@ -80,7 +80,7 @@ fn released_json_of_tools_exists() {
 }
 
 #[test]
-fn released_json_of_the_demo_exists() {
+fn demo_json_keeps_all_released_fields() {
     let sandbox = Sandbox::default();
     let files = sandbox.path("files");
     fs::create_dir(&files).unwrap();

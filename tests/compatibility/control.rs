@@ -61,7 +61,7 @@ fn add_rare_lines(facts: &mut Facts) {
 }
 
 #[test]
-fn released_json_of_a_node_exists() {
+fn node_json_keeps_all_released_fields() {
     let mut mesh = Running::start();
     let mut facts = Facts::new();
     add_line(&mut facts, &mesh.enqueued);

@@ -38,7 +38,7 @@ fn snapshot_with(process: &mut Process, page: &Page, pointers: &[&str]) -> Value
 }
 
 #[test]
-fn released_routes_of_a_node_exist() {
+fn node_keeps_all_released_http_routes() {
     let mut mesh = Running::start();
     let (mut facts, page) = (Facts::new(), &mesh.page);
 
@@ -83,7 +83,7 @@ fn released_routes_of_a_node_exist() {
 }
 
 #[test]
-fn released_routes_of_the_demo_exist() {
+fn demo_keeps_all_released_http_routes() {
     let sandbox = Sandbox::default();
     fs::write(sandbox.path("file"), "text\n").unwrap();
     let args = ["demo", "file", "--nodes=2", "--work-ms=0", "--page", "--http=127.0.0.1:0"];

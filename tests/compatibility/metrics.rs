@@ -45,7 +45,7 @@ fn labels(scrape: &str, family: &str) -> String {
 }
 
 #[test]
-fn reference_of_metrics_matches_a_scrape() {
+fn metrics_reference_page_matches_the_exported_metrics() {
     let mut mesh = Running::start();
     let mut scrape = String::new();
     // A metric family is exported only once it has a series. Wait for the families whose first

@@ -24,7 +24,7 @@ fn collect(path: &str, value: &Value, facts: &mut Facts) {
 }
 
 #[test]
-fn released_http_api_exists() {
+fn openapi_file_keeps_the_whole_released_http_api() {
     let facts = |text: &str| {
         let mut facts = Facts::new();
         collect("", &serde_json::from_str(text).unwrap(), &mut facts);

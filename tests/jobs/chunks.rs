@@ -84,7 +84,7 @@ async fn failing_job_does_not_fail_rest_of_chunk() {
 }
 
 #[actix::test]
-async fn incomplete_chunk_waits_without_a_slot_and_omits_other_tenants_and_cancelled_jobs() {
+async fn chunk_excludes_cancelled_jobs_and_jobs_of_other_tenants() {
     // The cancelled job still counts towards the chunk's size, because the node only detects the
     // cancellation when it starts the job.
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
@@ -106,7 +106,7 @@ async fn incomplete_chunk_waits_without_a_slot_and_omits_other_tenants_and_cance
 }
 
 #[actix::test]
-async fn chunk_stops_growing_at_its_maximum_wait_byte_size_or_concurrency_limit() {
+async fn chunk_size_respects_the_byte_and_concurrency_limits() {
     let (mesh, log) = start(JobOptions::new().chunk(99, Duration::from_millis(100))).await;
     mesh.set_limit(LimitTarget::key("k"), Limit::new().concurrency(2)).await.unwrap();
     let large = format!("a{}", " ".repeat(1_000_000));
@@ -175,7 +175,7 @@ async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
 }
 
 #[actix::test]
-async fn batched_job_can_expire_while_waiting_for_a_slot_but_not_while_its_batch_fills() {
+async fn expiring_job_does_not_wait_for_its_chunk_to_fill() {
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
     let running = mesh.enqueue(word("cancel").expires_in(HOUR / 120)).await.unwrap();
     eventually("the call begins", async || log.count("cancel") == 1).await;

@@ -54,7 +54,7 @@ impl Job for Misfiled {
 }
 
 #[tokio::test]
-async fn a_handler_with_an_invalid_queue_runs_untyped_jobs_in_the_default_queue() {
+async fn untyped_job_uses_the_default_queue_if_the_handler_queue_is_invalid() {
     let run = async |_: Misfiled, cx: JobContext| Ok::<_, JobError>(cx.queue().to_owned());
     let test = TestMesh::start(Mesh::builder("test").job(run)).await.unwrap();
     let client = test.client().await;

@@ -41,7 +41,7 @@ fn edit(version: u32, quiet: Duration) -> Enqueue<Reindex> {
 }
 
 #[actix::test]
-async fn jobs_debounced_during_a_run_share_one_rerun_whose_outcome_arrives_on_any_node() {
+async fn debounced_jobs_return_their_shared_outcome_on_any_node() {
     let (folder, (gate, mut begun)) = (tempfile::tempdir().unwrap(), gate(0));
     let node = |name| {
         let store = Store::sqlite(folder.path().join("jobs.db"));

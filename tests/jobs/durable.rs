@@ -210,7 +210,7 @@ async fn jobs_sent_by_an_actor_keep_their_explicit_id_and_tenant() {
 }
 
 #[actix::test]
-async fn actor_signals_only_flows_of_its_own_tenant_and_sees_the_simulated_clock() {
+async fn actor_signals_reach_only_flows_of_the_same_tenant() {
     let flow = async |Flow, cx: JobContext| {
         Ok(format!("{:?}", cx.receive::<Paid>("paid", 9 * HOUR).await?))
     };
@@ -251,7 +251,7 @@ async fn state_that_does_not_round_trip_fails_only_its_message() {
 }
 
 #[actix::test]
-async fn concurrent_callers_of_three_nodes_each_see_their_own_change() {
+async fn actor_runs_the_concurrent_calls_of_three_nodes_one_at_a_time() {
     let store = shared_store();
     let mut nodes: Vec<Mesh> = Vec::new();
     for name in ["a", "b", "c"] {

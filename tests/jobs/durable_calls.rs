@@ -224,7 +224,7 @@ async fn neither_full_slots_nor_slow_actors_delay_a_call() {
 }
 
 #[actix::test]
-async fn a_call_that_fails_runs_once_per_attempt() {
+async fn failing_actor_call_runs_its_handler_once_per_attempt() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
     for (pay, attempts, state) in
@@ -391,7 +391,7 @@ impl actix::Actor for Cashier {
 }
 
 #[actix::test]
-async fn jobs_and_singletons_call_and_enqueue_while_their_node_drains() {
+async fn jobs_and_singletons_can_message_actors_during_a_drain() {
     let cases = [(true, false), (true, true), (false, false), (false, true)];
     join_all(cases.map(async |(is_job, has_peer)| {
         let shop = Shop::new();
@@ -490,7 +490,7 @@ impl Handles<Audit> for Till {
 }
 
 #[actix::test]
-async fn sent_jobs_children_and_compensations_use_max_attempts_of_remote_handler() {
+async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler() {
     async fn flow(_: Export, cx: JobContext) -> Result<(), JobError> {
         cx.compensate("undo", to("undo", &Pay::Now)).await?;
         let _children = cx.start_children("child", [to("child", &Pay::Now)]).await?;
@@ -521,7 +521,7 @@ async fn sent_jobs_children_and_compensations_use_max_attempts_of_remote_handler
 }
 
 #[actix::test]
-async fn handler_on_a_draining_node_cannot_call_a_job_that_is_not_an_actor_message() {
+async fn draining_node_rejects_calls_to_ordinary_jobs() {
     async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
         shop.log.add("export");
         drop(shop.gate.acquire().await);
@@ -567,7 +567,7 @@ async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_k
 }
 
 #[actix::test]
-async fn wait_max_rejects_enqueued_messages_while_tenant_has_backlog() {
+async fn load_shedding_rejects_actor_messages_of_an_overloaded_tenant() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient).job(export);
@@ -592,7 +592,7 @@ async fn wait_max_rejects_enqueued_messages_while_tenant_has_backlog() {
 }
 
 #[actix::test]
-async fn wait_max_rejects_calls_only_to_the_actor_that_has_a_backlog() {
+async fn load_shedding_rejects_calls_only_to_the_overloaded_actor() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient);

@@ -73,7 +73,7 @@ async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
 }
 
 #[actix::test]
-async fn a_mistake_halts_a_flow_until_it_is_retried_or_cancelled() {
+async fn programming_error_halts_a_flow_until_a_manual_retry_or_cancellation() {
     let mistakes = [
         "panicked",
         "cannot be decoded",
@@ -175,7 +175,7 @@ async fn failures_in_many_branches_of_a_flow_use_only_one_attempt() {
 }
 
 #[actix::test]
-async fn dropped_branch_of_failed_join_does_not_run_on_replay() {
+async fn replay_does_not_run_the_dropped_branch_of_a_failed_join() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let late = async {
             cx.sleep("later", 2 * HOUR).await?;
@@ -197,7 +197,7 @@ async fn dropped_branch_of_failed_join_does_not_run_on_replay() {
 }
 
 #[actix::test]
-async fn interrupted_step_with_undo_is_recorded_as_failed() {
+async fn interrupted_undoable_step_is_recorded_as_failed() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let (begins, begun) = tokio::sync::oneshot::channel();
         let charge = async {
@@ -219,7 +219,7 @@ async fn interrupted_step_with_undo_is_recorded_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn branch_that_waits_outside_a_step_is_dropped_and_reported_after_a_grace_period() {
+async fn flow_drops_a_branch_that_waits_too_long_outside_a_step() {
     async fn joined(Note(how): Note, cx: JobContext) -> Result<String, JobError> {
         let other = async {
             match &*how {
@@ -293,7 +293,7 @@ async fn month(Month(month): Month, cx: JobContext) -> Result<u32, JobError> {
 }
 
 #[actix::test]
-async fn continued_flow_keeps_parent_and_unread_signals() {
+async fn continued_flow_keeps_its_parent_and_its_unread_signals() {
     for (payments, end) in [(3, "Ok(3)"), (2, "not paid")] {
         let log = Log::default();
         let parent = node("a", &log, move |cx: JobContext| async move {
@@ -317,7 +317,7 @@ async fn continued_flow_keeps_parent_and_unread_signals() {
 }
 
 #[actix::test]
-async fn rewind_to_a_step_whose_error_was_caught_reruns_it_and_the_later_steps() {
+async fn flow_can_be_rewound_to_a_step_whose_error_was_caught() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.enqueue_detached("outside", note("outside")).await?;
         let before = cx.start_child("before", note("before")).await?;
@@ -403,7 +403,7 @@ async fn deadline_interrupts_sleep_wait_and_backoff() {
 }
 
 #[actix::test]
-async fn manual_retry_renews_a_deadline_that_passed_during_sleep_until() {
+async fn manual_retry_renews_a_deadline_that_expired_while_the_flow_slept() {
     let time = std::time::SystemTime::now() + 10 * HOUR;
     let (test, ticket, _) = start(move |cx: JobContext| async move {
         cx.deadline(2 * HOUR).await?;
@@ -451,7 +451,7 @@ async fn a_flow_waits_in_memory_without_a_slot_unless_it_is_under_a_limit() {
 }
 
 #[actix::test]
-async fn a_race_stores_no_winner_after_a_mistake_in_a_branch() {
+async fn race_stores_no_winner_if_a_branch_has_a_programming_error() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let limit = async { cx.sleep("limit", Duration::from_millis(50)).await.map(|()| None) };
         cx.race("pay", cx.step("card", async { Ok(Some(())) }), limit).await.map(|_| String::new())
@@ -522,7 +522,7 @@ async fn wait_in_a_spawned_task_does_not_interrupt_a_running_step() {
 }
 
 #[actix::test]
-async fn continue_with_waits_until_other_branches_have_handled_their_signals() {
+async fn flow_continues_in_a_new_run_only_after_branches_handle_their_signals() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         if cx.run() == 4 {
             return Ok("done".into());
@@ -542,7 +542,7 @@ async fn continue_with_waits_until_other_branches_have_handled_their_signals() {
 }
 
 #[actix::test]
-async fn continue_with_starts_the_next_run_even_after_the_deadline() {
+async fn flow_can_continue_in_a_new_run_after_its_deadline() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(Duration::ZERO).await?;
         if cx.run() == 1 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
@@ -560,7 +560,7 @@ impl Job for Divide {
 }
 
 #[actix::test]
-async fn result_that_does_not_round_trip_fails_only_child_jobs() {
+async fn only_child_jobs_must_return_results_that_round_trip_through_json() {
     let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
         |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
         |node| node.job_blocking(|Divide(by)| Ok(Some(0.0 / by))),
@@ -634,7 +634,7 @@ async fn job_succeeds_despite_transient_store_errors_while_checking_for_a_parent
 }
 
 #[actix::test]
-async fn parent_never_gets_a_result_that_json_has_altered_even_if_the_store_fails() {
+async fn store_errors_do_not_bypass_the_round_trip_check_of_a_child_result() {
     for (errors, attempts, runs, phrase) in [
         (vec![StoreError::Failed("reset".into()); 4], 2, 1, "would change on its way"),
         (vec![StoreError::Stopped], 2, 2, "would change on its way"),
@@ -648,7 +648,7 @@ async fn parent_never_gets_a_result_that_json_has_altered_even_if_the_store_fail
 }
 
 #[actix::test]
-async fn continue_with_error_is_worded_so_that_every_version_can_redact_it() {
+async fn error_for_invalid_continuation_arguments_keeps_its_redactable_wording() {
     let node = Mesh::builder("a")
         .job(async |Divide(by), cx: JobContext| cx.continue_with(&Divide(0.0 / by)).await);
     let mesh = node.bind("127.0.0.1:0").start().await.unwrap();
@@ -659,7 +659,7 @@ async fn continue_with_error_is_worded_so_that_every_version_can_redact_it() {
 /// The root flow has the serial key `s`. Its grandchild registers a compensation with that key, and
 /// fails. The root then awaits a child with the serial key `other`.
 #[actix::test]
-async fn compensation_with_the_serial_key_of_an_ancestor_is_refused_if_it_could_deadlock() {
+async fn compensation_is_refused_if_its_serial_key_could_cause_a_deadlock() {
     for other in ["nobody", "child", "grandchild", "compensation"] {
         let month = move |name, nth| {
             let job = Enqueue::new(&Month(nth));
@@ -701,7 +701,7 @@ async fn compensation_with_the_serial_key_of_an_ancestor_is_refused_if_it_could_
 /// The root flow has the serial key `s`. A deeper descendant registers a compensation with that
 /// key. The root's child then registers a compensation with the serial key `other`.
 #[actix::test]
-async fn other_serial_keys_are_refused_once_a_descendant_compensates_under_the_root_key() {
+async fn compensation_using_the_root_serial_key_forbids_other_serial_keys() {
     for (case, depth, is_refused) in [
         ("fails", 2, true),
         ("fails", 3, true),
@@ -798,7 +798,7 @@ async fn valid_signal_replaces_a_malformed_one_in_a_mesh_of_two_nodes() {
 }
 
 #[actix::test]
-async fn signal_or_start_rejects_a_job_with_an_unknown_handler() {
+async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
     let mesh = Mesh::builder("a").job(month).bind("127.0.0.1:0").start().await.unwrap();
     let signal = SendSignal::to_unique::<Flow>("k", &Paid(1));
     let sent = mesh.signal_or_start(signal, Enqueue::new(&Flow).unique("k")).await;

@@ -73,7 +73,7 @@ async fn failed_attempts_and_halts_do_not_change_the_side_effects_of_a_flow() {
 }
 
 #[actix::test]
-async fn retrying_a_family_after_an_outage_finishes_it() {
+async fn flow_family_completes_when_retried_after_an_outage() {
     let world = simulate(seeds(70), Mix::Outages, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Outages, same_effects);
 }
@@ -136,13 +136,13 @@ async fn operate_randomly(world: &World, mesh: &Mesh, seeds: Range<u64>) {
 }
 
 #[actix::test]
-async fn a_family_is_undone_as_a_whole_whatever_an_operator_does() {
+async fn flow_family_is_fully_compensated_despite_random_operator_actions() {
     let world = simulate(seeds(120), Mix::Unruly, History::Kept).await;
     assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
 }
 
 #[actix::test]
-async fn a_family_is_undone_as_a_whole_whatever_is_pruned() {
+async fn flow_family_is_fully_compensated_despite_pruning() {
     let world = simulate(seeds(60), Mix::Unruly, History::Pruned).await;
     assert_all(&world, seeds(60), Mix::Unruly, undone_as_a_whole);
 }

@@ -80,7 +80,7 @@ impl Plan {
 }
 
 #[actix::test]
-async fn a_flow_that_wakes_late_gets_its_events_in_their_order() {
+async fn delayed_flow_receives_its_events_in_chronological_order() {
     for seed in 0..40 {
         // The test clock truncates to whole milliseconds, so it may start slightly in the past.
         let (plan, began) = (Plan::new(seed), SystemTime::now() - Duration::from_secs(1));
@@ -140,7 +140,7 @@ async fn deadline_is_compared_with_event_time_not_wake_time() {
 }
 
 #[actix::test]
-async fn flow_that_wakes_late_delivers_signals_to_a_later_join_in_arrival_order() {
+async fn joined_branches_receive_buffered_signals_in_arrival_order() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.sleep("nap", HOUR).await?;
         let ship = async {
@@ -163,7 +163,7 @@ async fn flow_that_wakes_late_delivers_signals_to_a_later_join_in_arrival_order(
 }
 
 #[actix::test]
-async fn event_before_deadline_is_delivered_despite_another_pending_wait() {
+async fn delayed_flow_still_handles_an_event_from_before_its_deadline() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(2 * HOUR).await?;
         let month = async {
@@ -288,7 +288,7 @@ async fn deadline_is_reset_when_a_rollback_to_an_older_version_halts_the_flow() 
 }
 
 #[actix::test]
-async fn drain_stops_a_branch_between_steps_while_continue_with_waits_for_it() {
+async fn drain_stops_a_flow_between_steps_even_if_a_continuation_is_pending() {
     let (folder, effects) = (meshwork_test_support::folder_in_memory(), Log::default());
     let start = async || {
         let node = node("a", &effects, async |cx: JobContext| {

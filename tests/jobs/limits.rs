@@ -83,7 +83,7 @@ async fn three_nodes_run_at_most_two_jobs_per_limit_key_even_if_some_jobs_fail()
 
 #[cfg(feature = "sqlite")]
 #[actix::test]
-async fn builder_limit_replaces_an_earlier_builder_limit_but_not_one_set_at_run_time() {
+async fn builder_limit_does_not_override_a_limit_set_at_run_time() {
     let folder = tempfile::tempdir().unwrap();
     let start = async |jobs| {
         let limit = Limit::new().concurrency(jobs);

@@ -247,7 +247,7 @@ async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_sign
 }
 
 #[actix::test]
-async fn node_with_deque_space_claims_children_when_saving_step() {
+async fn node_claims_a_child_job_while_saving_the_step_that_starts_it() {
     let rig = Rig::start(|cx| async move {
         let child = cx.start_child("child", note("soon")).await?;
         cx.outcome("outcome", &child).await?.into_result().map_err(JobError::permanent)

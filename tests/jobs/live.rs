@@ -112,7 +112,7 @@ async fn topic_delivers_in_order_within_its_tenant_on_linked_and_unlinked_nodes(
 }
 
 #[actix::test]
-async fn subscription_survives_a_restart_of_the_publisher_and_ends_with_its_own_node() {
+async fn subscription_survives_a_restart_of_the_publishing_node() {
     let (store, topic) = (shared_store(), Topic::<u32>::new("news"));
     let a = start("a", &store, None).await;
     let mut news = a.subscribe_to(&topic).await.unwrap();
@@ -135,7 +135,7 @@ async fn subscription_survives_a_restart_of_the_publisher_and_ends_with_its_own_
 }
 
 #[actix::test]
-async fn flooded_topic_counts_missed_messages_and_disrupts_no_lease_membership_or_call() {
+async fn topic_flood_does_not_disrupt_leases_or_membership_or_actor_calls() {
     let (store, topic) = (shared_store(), Topic::<String>::new("flood"));
     let a = start("a", &store, None).await;
     let b = start("b", &store, Some(&a)).await;
@@ -204,7 +204,7 @@ impl actix::Handler<Delivery<u32, ()>> for Socket {
 }
 
 #[actix::test]
-async fn subscribed_actor_gets_messages_until_it_stops_and_mistyped_ones_count_as_missed() {
+async fn subscription_forwards_messages_to_an_actix_actor_until_the_actor_stops() {
     let (test, topic) = (test_mesh().await, Topic::<u32>::new("news"));
     let (client, (sender, mut received)) = (test.client().await, mpsc::unbounded_channel());
     client.subscribe_to(&topic).await.unwrap().deliver_to(Socket(sender).start().recipient());
@@ -252,7 +252,7 @@ async fn next_state(states: &mut Subscription<Option<Lot>, Option<Lot>>) -> Opti
 }
 
 #[actix::test]
-async fn actor_watcher_sees_only_states_committed_in_its_tenant_including_operator_edits() {
+async fn actor_watcher_sees_only_committed_states_of_its_own_tenant() {
     let (test, tenant) = (test_mesh().await, Tenant::default_tenant());
     let mesh = test.mesh();
     let mut states = mesh.watch_actor::<Lot>(&tenant, "vase").await.unwrap();

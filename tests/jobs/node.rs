@@ -266,7 +266,7 @@ async fn start_error_names_port_in_use() {
 }
 
 #[actix::test]
-async fn a_batch_takes_jobs_of_any_kinds_and_gives_each_its_ticket() {
+async fn mixed_batch_returns_a_typed_ticket_for_each_job() {
     let mesh = worker().start().await.unwrap();
     let mut batch = Batch::new();
     let sum = batch.push(Enqueue::new(&Add(1, 2)));
@@ -382,7 +382,7 @@ async fn custom_extractor_reads_job_context() {
 
 #[cfg(feature = "settings")]
 #[actix::test]
-async fn every_setting_supports_zero_or_rejects_it_by_name() {
+async fn zero_setting_either_works_or_fails_with_an_error_naming_the_setting() {
     let mut accepted = Vec::new();
     for setting in meshwork::Setting::all() {
         let (key, default) = (setting.key(), setting.default());

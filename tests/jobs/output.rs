@@ -79,7 +79,7 @@ fn metered() -> (Store, Log) {
 }
 
 #[actix::test]
-async fn retried_step_replaces_its_output_while_finished_steps_do_not_repeat_theirs() {
+async fn retry_replaces_only_the_output_of_the_failed_step() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&0).await?;
         cx.step("plan", cx.emit(&1)).await?;
@@ -119,7 +119,7 @@ async fn retried_step_replaces_its_output_while_finished_steps_do_not_repeat_the
 }
 
 #[actix::test]
-async fn rewind_resets_the_output_of_discarded_steps_but_a_new_run_only_appends() {
+async fn rewind_withdraws_only_the_output_of_discarded_steps() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let nth = log(&cx).add("ran");
         cx.step("kept", cx.emit(&nth)).await?;
@@ -207,7 +207,7 @@ async fn either_polling_or_notifications_suffice_to_deliver_output() {
 }
 
 #[actix::test]
-async fn reader_that_resumes_gets_the_output_of_an_idle_job_without_a_notification() {
+async fn reader_receives_new_output_after_a_pause_even_without_notifications() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
         for n in 0..3_u64 {
@@ -300,7 +300,7 @@ async fn flow_without_output_makes_no_output_requests() {
 }
 
 #[actix::test]
-async fn emit_fails_on_full_output_until_next_run_evicts_old_items() {
+async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let item = "x".repeat(ITEM_BYTES_MAX - 2);
         if log(&cx).add("ran") > 1 {
@@ -323,7 +323,7 @@ async fn emit_fails_on_full_output_until_next_run_evicts_old_items() {
 }
 
 #[actix::test]
-async fn other_node_receives_the_output_and_resets_of_each_tenant_without_polling() {
+async fn remote_node_receives_job_output_without_polling() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let number: u32 = cx.key().unwrap().parse().unwrap();
         cx.step("plan", cx.emit(&number)).await?;

@@ -34,7 +34,7 @@ fn every_second() -> Schedule {
 }
 
 #[actix::test]
-async fn each_tick_has_one_job_over_the_whole_mesh() {
+async fn schedule_tick_runs_only_once_over_the_whole_mesh() {
     let folder = tempfile::tempdir().unwrap();
     let (sender, mut ticks) = mpsc::unbounded_channel();
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -113,7 +113,7 @@ async fn faulty_schedules_are_reported() {
 }
 
 #[test]
-fn test_context_has_the_given_tick() {
+fn test_context_returns_the_configured_schedule_tick() {
     let tick = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let cx = meshwork::testing::context().tick(tick).build();
     assert_eq!((cx.tick(), cx.node().as_str()), (Some(tick), "test"));

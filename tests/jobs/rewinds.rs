@@ -87,7 +87,7 @@ async fn family(cx: JobContext) -> Result<String, JobError> {
 }
 
 #[actix::test]
-async fn a_descendant_in_its_last_step_is_compensated_with_its_ancestor() {
+async fn cancelling_a_flow_compensates_a_descendant_that_is_about_to_finish() {
     for (plan, action, undone) in [
         ("pay>book", "cancel", "unbook refund"),
         ("pay>book", "delete", "unbook refund"),

@@ -163,7 +163,7 @@ async fn future_on_the_app_runtime_runs_only_while_its_caller_polls_it() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_has_shut_down_causes_a_retry() {
+async fn stopped_app_runtime_returns_a_retryable_error() {
     let runtime = Builder::new_current_thread().build().unwrap();
     let handle = AppRuntime::from(runtime.handle().clone());
     runtime.shutdown_background();
@@ -171,7 +171,7 @@ async fn a_runtime_that_has_shut_down_causes_a_retry() {
 }
 
 #[actix::test]
-async fn node_accepts_jobs_but_starts_none_while_serve_waits_for_the_server_to_stop() {
+async fn node_accepts_jobs_but_starts_none_while_the_app_server_shuts_down() {
     async fn last(
         _: Plain,
         cx: JobContext,
@@ -243,7 +243,7 @@ async fn job_error_keeps_its_kind_through_anyhow() {
 }
 
 #[tokio::test]
-async fn retry_for_retries_until_period_has_elapsed() {
+async fn job_is_retried_until_its_retry_period_has_elapsed() {
     for (period, attempts) in [(Duration::ZERO, 1), (HOUR / 60, 8), (72 * HOUR, 108)] {
         let fail = async |_: Plain| Err(JobError::retry("down"));
         let node = Mesh::builder("a").job_with(fail, JobOptions::new().retry_for(period));

@@ -167,7 +167,7 @@ async fn busy_singleton_still_handles_calls_and_drains() {
 }
 
 #[actix::test]
-async fn timed_out_calls_count_towards_overload_of_stuck_singleton() {
+async fn timed_out_calls_still_count_towards_singleton_overload() {
     let log = Log::default();
     log.add("stuck");
     let mesh = node("a", &log).start().await.unwrap();
@@ -182,7 +182,7 @@ async fn timed_out_calls_count_towards_overload_of_stuck_singleton() {
 }
 
 #[actix::test]
-async fn full_connection_fails_only_the_calls_that_do_not_fit() {
+async fn saturated_connection_rejects_only_the_excess_singleton_calls() {
     let (log, text) = (Log::default(), "x".repeat(1_000_000));
     let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
     let mut handled = 0;
@@ -355,7 +355,7 @@ mod processes {
     }
 
     #[actix::test]
-    async fn presumed_crash_stops_counting_against_a_singleton_when_its_paused_node_resumes() {
+    async fn singleton_crash_is_no_longer_counted_once_the_paused_node_resumes() {
         role::play("node", child);
         let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
         let file = &folder.path().join("jobs.db").display().to_string();

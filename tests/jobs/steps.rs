@@ -141,7 +141,7 @@ async fn misusing_a_step_returns_a_permanent_error_that_names_the_step() {
 }
 
 #[actix::test]
-async fn step_returns_json_round_tripped_value_on_first_attempt() {
+async fn step_result_passes_through_json_even_on_the_first_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Cached {
         #[serde(skip)]
@@ -192,7 +192,7 @@ async fn nap(how: Nap, cx: JobContext, log: Data<Log>) -> Result<usize, JobError
 }
 
 #[actix::test]
-async fn a_sleep_suspends_the_job_whatever_the_handler_does_with_it() {
+async fn sleep_suspends_the_job_even_if_the_handler_ignores_or_wraps_the_error() {
     for how in [Nap::Ignored, Nap::Wrapped, Nap::InStep, Nap::BesideSteps, Nap::InTask] {
         let log = Log::default();
         let test = TestMesh::start(node("a", &log).job(nap)).await.unwrap();
@@ -216,7 +216,7 @@ async fn stuck(Order(length): Order, cx: JobContext) -> Result<(usize, usize), J
 }
 
 #[actix::test]
-async fn timeout_uses_no_attempt_if_a_running_step_keeps_a_sleeping_job_from_suspending() {
+async fn sleeping_job_loses_no_attempt_if_a_concurrent_step_times_out() {
     let test = TestMesh::start(Mesh::builder("a").job(stuck)).await.unwrap();
     let job = Enqueue::new(&Order(HOUR)).max_attempts(1).timeout(Duration::from_secs(3));
     test.mesh().enqueue(job).await.unwrap();
@@ -322,7 +322,7 @@ async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
 
 #[cfg(feature = "postgres")]
 #[actix::test]
-async fn step_in_own_transaction_works_only_with_postgres_or_a_test_mesh() {
+async fn user_managed_step_transaction_requires_postgres_or_a_test_mesh() {
     async fn own(_: Spread, cx: JobContext) -> Result<Vec<usize>, JobError> {
         cx.step_in_own_transaction("own", async |step| step.statement(&vec![7])).await
     }

@@ -149,7 +149,7 @@ async fn slow(_: Slow, gate: Data<Arc<Semaphore>>) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
+async fn load_shedding_rejects_only_the_overloaded_tenant() {
     let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
     let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);
     // Only 200 jobs can finish, so a backlog remains until the test has seen a rejection.

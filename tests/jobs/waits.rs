@@ -155,7 +155,7 @@ async fn signal_that_arrives_after_a_wait_has_timed_out_goes_to_the_next_wait() 
 }
 
 #[actix::test]
-async fn children_inherit_tenant_and_metadata_and_can_be_awaited_after_losing_a_race() {
+async fn children_inherit_tenant_and_metadata_and_outlive_a_lost_race() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let slow = cx.start_child("slow", note("slow").run_after(HOUR)).await?;
         let quick =
@@ -196,7 +196,7 @@ async fn a_job_that_is_cancelled_while_it_waits_is_undone_and_cannot_be_retried(
 }
 
 #[actix::test]
-async fn wait_does_not_interrupt_step_that_sends_its_signal() {
+async fn waiting_for_a_signal_does_not_interrupt_a_concurrent_step() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let send = cx.step("slow", async {
             actix_rt::time::sleep(Duration::from_millis(20)).await;
@@ -256,7 +256,7 @@ async fn waits_and_children_that_could_hang_or_exceed_a_limit_are_refused() {
 }
 
 #[actix::test]
-async fn attempts_per_step_limits_each_step_separately() {
+async fn attempt_limit_can_apply_to_each_step_separately() {
     async fn flow(_: Flow, cx: JobContext, log: Data<Log>) -> Result<String, JobError> {
         for (name, failures) in [("a", 2), ("b", 2), ("c", 2), ("d", 3)] {
             let error = JobError::retry_after(Duration::ZERO, name);
@@ -330,7 +330,7 @@ async fn many_parents_and_their_children_finish_on_a_node_with_one_slot() {
 }
 
 #[actix::test]
-async fn another_node_follows_the_progress_and_the_outcome() {
+async fn job_progress_and_outcome_can_be_followed_from_another_node() {
     let worker = node("a", &Log::default(), async |cx: JobContext| {
         cx.progress(1, 2, "waiting");
         cx.receive::<Paid>("paid", HOUR).await.map(|paid| format!("{paid:?}"))
@@ -358,7 +358,7 @@ async fn another_node_follows_the_progress_and_the_outcome() {
 }
 
 #[actix::test]
-async fn a_job_that_one_version_cannot_decode_is_left_to_another() {
+async fn undecodable_job_waits_for_a_node_with_a_newer_handler() {
     let log = Log::default();
     let old = Mesh::builder("old").bind("127.0.0.1:0").job(async |Flow, cx: JobContext| {
         cx.receive::<Paid>("paid", HOUR).await.map(|_| "old".into())

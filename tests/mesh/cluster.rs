@@ -173,7 +173,7 @@ async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
 }
 
 #[actix::test]
-async fn a_node_two_wire_versions_apart_is_refused_with_the_reason() {
+async fn join_fails_with_a_clear_error_if_wire_versions_differ_by_two() {
     for (of_seed, of_joiner) in [(0, 2), (2, 0)] {
         let store = shared_store();
         let seed = node("a", &store).wire_versions_ahead(of_seed).start().await.unwrap();

@@ -90,7 +90,7 @@ async fn rates_and_a_quarantine_are_visible_from_another_node() {
 }
 
 #[actix::test]
-async fn a_job_names_the_per_node_limit_that_it_waits_for() {
+async fn job_details_show_which_per_node_limit_blocks_the_job() {
     let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
     let a = node("a", &folder).data(gate.clone()).job(hold).queue_slots("default", 1);
     let a = a.start().await.unwrap();
@@ -143,7 +143,7 @@ async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
 }
 
 #[actix::test]
-async fn serve_stops_the_server_before_the_node_when_a_drain_is_requested() {
+async fn drain_stops_the_app_server_before_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", &folder).start().await.unwrap();
     let (stop, stopping) = oneshot::channel();

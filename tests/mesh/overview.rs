@@ -198,7 +198,7 @@ async fn failed_census_is_reported_as_an_outage_only_if_no_recent_one_exists() {
 }
 
 #[actix::test]
-async fn an_overdue_schedule_needs_attention() {
+async fn overview_warns_about_an_overdue_schedule() {
     let t = Subject::memory();
     let definition = ScheduleDefinition {
         name: "hourly".into(),

@@ -45,7 +45,7 @@ fn draining_node_feeds_the_watchdog_and_job_commands_cannot_notify_systemd() {
 }
 
 #[test]
-fn store_outage_fails_a_starting_node_but_a_running_node_still_feeds_the_watchdog() {
+fn running_node_keeps_feeding_the_watchdog_during_a_store_outage() {
     let server = Server::start(false);
     let flags = ["--db", &server.url("postgres"), "--lease-term", "2s"];
     let running = Service::start(&flags);

@@ -102,7 +102,7 @@ fn path(spans: &Spans, (service, span): &(String, Span)) -> String {
 }
 
 #[actix::test]
-async fn the_trace_of_a_request_shows_its_jobs_on_another_node_and_in_a_worker() {
+async fn request_trace_includes_spans_from_other_nodes_and_workers() {
     role::play("worker", |_| actix::System::new().block_on(worker()));
     role::play("app", |seed| actix::System::new().block_on(app(seed[0])));
     let (sender, mut bodies) = tokio::sync::mpsc::unbounded_channel();

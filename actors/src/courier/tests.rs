@@ -238,7 +238,7 @@ async fn payloads_from_unknown_peer_are_not_delivered() {
 }
 
 #[actix::test]
-async fn peer_of_the_previous_version_gets_one_handshake_and_no_frame() {
+async fn courier_sends_no_payloads_to_a_peer_with_the_previous_wire_version() {
     let (mut a, (member, port), mut old) = (Node::start("a"), bind("b"), endpoint("b", 1));
     let identity = Arc::get_mut(&mut old.identity).unwrap();
     identity.mesh = identity.mesh.with_version(WireVersion::PREVIOUS);

@@ -60,7 +60,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]
-    fn clocks_advance_in_microseconds_and_stay_below_the_unix_time() {
+    fn clocks_count_microseconds_from_a_later_origin_than_the_unix_epoch() {
         for now_us in [super::now_us, super::portable::now_us] {
             let before = now_us();
             std::thread::sleep(Duration::from_millis(20));

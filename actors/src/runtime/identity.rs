@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_holds_for_its_generation_until_its_deadline() {
+    fn lease_is_valid_only_for_its_own_generation_and_before_its_deadline() {
         let [at_1, at_2, at_3] = [1, 2, 3].map(Instant::from_micros);
         let lease = |generation, deadline| Lease { generation: Generation(generation), deadline };
         let node = NodeId::new("node").unwrap();

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn events_before_the_first_snapshot_are_part_of_it() {
+    fn subscriber_skips_events_published_before_its_first_snapshot() {
         let mut subscribers = Subscribers::default();
         let mut receiver = subscriber(&mut subscribers, 8);
         subscribers.publish(&1);

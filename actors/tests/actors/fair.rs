@@ -447,7 +447,7 @@ async fn self_waking_futures_run_round_robin_and_free_their_entries() {
 }
 
 #[actix::test]
-async fn stream_yields_sooner_if_its_items_are_charged_to_the_budget() {
+async fn charged_stream_yields_when_its_items_have_used_up_the_budget() {
     let most_of = async |cost| {
         let count = Count::default();
         let counted = count.clone();

@@ -411,7 +411,7 @@ fn overlong_client_name_is_rejected() {
 }
 
 #[tokio::test]
-async fn replies_adopted_from_an_earlier_client_are_dropped_if_never_polled() {
+async fn client_drops_inherited_replies_that_are_never_polled() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     leave(&host, "calls");

@@ -81,7 +81,7 @@ async fn application_statistics_do_not_change_store_query_plans() {
 }
 
 #[test]
-fn store_in_a_shared_file_checks_its_own_schema_version_and_upgrades_only_if_allowed() {
+fn opening_a_shared_file_checks_the_schema_version_of_the_store() {
     let folder = tempfile::tempdir().unwrap();
     let (path, known) = (folder.path().join("app.db"), SCHEMA_VERSION as u32);
     let file = Connection::open(&path).unwrap();

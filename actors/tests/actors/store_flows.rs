@@ -36,7 +36,7 @@ async fn die(store: &StoreHandle, n: u64) {
 }
 
 #[actix::test]
-async fn mail_notice_is_sent_only_when_a_running_job_has_a_ready_mailbox_source() {
+async fn store_notifies_only_a_running_job_of_signals_and_finished_children() {
     let folder = tempfile::tempdir().unwrap();
     let mut memory = MemoryStore::default();
     let mut sqlite =

@@ -92,7 +92,7 @@ async fn valid_rows_become_jobs_and_invalid_rows_become_dead_jobs() {
 }
 
 #[actix::test]
-async fn one_and_zero_are_booleans_in_options_but_not_in_arguments() {
+async fn inbox_converts_1_and_0_to_booleans_only_in_boolean_options() {
     let t = Subject::sqlite();
     let file = connect(&t);
     let object = |n, once: &str, pinned: &str| {
@@ -131,7 +131,7 @@ async fn invalid_batch_is_stored_as_dead_jobs_without_overwriting_existing_jobs(
 }
 
 #[actix::test]
-async fn inbox_row_that_the_database_refuses_becomes_dead_without_blocking_other_rows() {
+async fn rejected_inbox_row_does_not_block_other_rows() {
     let t = Subject::sqlite();
     let file = connect(&t);
     let refuse = "CREATE TRIGGER refuse BEFORE INSERT ON job_states WHEN new.priority = 7
@@ -148,7 +148,7 @@ async fn inbox_row_that_the_database_refuses_becomes_dead_without_blocking_other
 }
 
 #[actix::test]
-async fn whole_inbox_backlog_is_admitted_exactly_once_before_requests_are_answered() {
+async fn store_turns_all_inbox_rows_into_jobs_before_answering_a_request() {
     let t = Subject::sqlite();
     let (other, arbiter) = start_sqlite(&t.path(), &Default::default());
     let [a] = register(&t.store, ["a"]).await;
@@ -175,7 +175,7 @@ async fn whole_inbox_backlog_is_admitted_exactly_once_before_requests_are_answer
 }
 
 #[actix::test]
-async fn id_of_a_duplicate_unique_job_refers_to_the_original_until_that_is_pruned() {
+async fn id_of_a_duplicate_job_is_an_alias_until_the_original_job_is_pruned() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
     for text in [1, 2].map(|n| job(n, r#","unique":"u""#)) {
@@ -215,7 +215,7 @@ async fn a_job_gets_the_defaults_of_its_handler() {
 }
 
 #[actix::test]
-async fn debounced_inbox_jobs_share_one_run_and_receive_its_outcome_in_batches() {
+async fn outcome_of_a_debounced_job_is_copied_to_the_replaced_jobs_in_batches() {
     let t = Subject::sqlite_shared();
     let [a] = register(&t.store, ["a"]).await;
     let mut file = connect(&t);

@@ -394,7 +394,7 @@ async fn work(store: &StoreHandle, me: &Owner, salt: u64) {
 }
 
 #[test]
-fn dedicated_file_with_lost_header_fields_is_repaired_instead_of_treated_as_shared() {
+fn dedicated_file_is_repaired_after_a_restore_from_an_sql_dump() {
     use meshwork_actors::store::sqlite::{OpenError, SqliteOptions, SqliteStore};
     use meshwork_test_support::released::store_file;
 

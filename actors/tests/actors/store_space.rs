@@ -69,7 +69,7 @@ async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
 }
 
 #[actix::test]
-async fn a_file_that_cannot_shrink_is_rewritten_only_while_nobody_has_it_open() {
+async fn make_shrinkable_rewrites_an_old_file_only_if_the_file_is_not_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/stores/sqlite-6.db");

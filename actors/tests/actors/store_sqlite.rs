@@ -25,7 +25,7 @@ fn refused(path: &Path) -> OpenError {
 }
 
 #[test]
-fn a_new_or_empty_file_becomes_a_database_and_opens_again() {
+fn store_can_be_created_and_reopened_in_a_new_or_empty_file() {
     let folder = tempfile::tempdir().unwrap();
     let new = folder.path().join("new.db");
     // Windows allows no question mark in a file name.

@@ -52,7 +52,7 @@ async fn resetting_a_timer_deletes_the_rows_of_the_old_timer() {
 }
 
 #[actix::test]
-async fn turns_take_account_of_messages_that_are_still_in_the_inbox_table() {
+async fn direct_actor_calls_cannot_overtake_messages_in_the_inbox_table() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let file = Connection::open(t.path()).unwrap();
@@ -68,7 +68,7 @@ async fn turns_take_account_of_messages_that_are_still_in_the_inbox_table() {
 }
 
 #[actix::test]
-async fn turn_nudges_its_node_for_unblocked_dependants_but_not_for_jobs_it_enqueues() {
+async fn actor_turn_sends_a_nudge_only_when_a_dependent_job_is_unblocked() {
     let folder = tempfile::tempdir().unwrap();
     let mut sqlite =
         SqliteStore::open(folder.path().join("db"), &SqliteOptions::default()).unwrap();

@@ -142,7 +142,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_quantile_is_at_most_a_third_too_high(mut times in times(), share in 0.01..=1.0_f64) {
+        fn estimated_quantile_exceeds_the_exact_value_by_at_most_a_third(mut times in times(), share in 0.01..=1.0_f64) {
             let told = micros(of(&times).quantile(share).unwrap());
             times.sort_unstable();
             let exact = times[(share * times.len() as f64).ceil() as usize - 1];
@@ -150,7 +150,7 @@ mod tests {
         }
 
         #[test]
-        fn since_is_the_inverse_of_merge(first in times(), second in times()) {
+        fn subtracting_a_histogram_undoes_a_merge(first in times(), second in times()) {
             let mut both = of(&first);
             both.merge(&of(&second));
             prop_assert_eq!(&both, &of(&[first.clone(), second.clone()].concat()));

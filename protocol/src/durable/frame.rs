@@ -126,7 +126,7 @@ mod tests {
     use crate::jobs::deque::fixtures::spec;
 
     #[test]
-    fn encoding_a_call_preserves_every_option_that_an_unstored_message_can_have() {
+    fn options_of_a_direct_actor_call_survive_encoding() {
         let trace =
             TraceContext::new("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "a=b");
         let terms = Terms {

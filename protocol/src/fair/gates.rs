@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn priority_of_blocked_jobs_is_reported_once_their_gate_opens_and_stays_open() {
+    fn reopened_gate_reports_the_priority_of_the_blocked_jobs_once() {
         let mut it = gates(TenantOptions::new().concurrency(1));
         let (a, one, any) = (tenant(0), handler("one"), handler("any"));
         it.enter(at_ms(0), &a, &one);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn sustained_long_waits_reject_new_jobs_until_a_job_starts_in_time() {
+    fn overloaded_tenant_is_rejected_until_a_job_starts_within_the_wait_limit() {
         let mut it = overload();
         let (a, patient): (Tenant, Tenant) = ("a".parse().unwrap(), "patient".parse().unwrap());
         let ms = Duration::from_millis;

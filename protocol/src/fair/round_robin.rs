@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn time_used_outside_a_slice_delays_the_tenant_while_others_have_work() {
+    fn tenant_is_charged_for_time_used_outside_its_time_slices() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.ready(&'b', 1);

@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn new_tenant_is_not_owed_the_time_that_another_used_before_it_arrived() {
+    fn new_tenant_gets_only_a_bounded_head_start_over_a_busy_tenant() {
         let (mut shares, a, b) = (Shares::default(), tenant("a"), tenant("b"));
         start(&mut shares, &a, 0..8);
         shares.advance(Instant::ZERO + ms(3_600_000));
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn long_and_unmeasured_jobs_leave_a_slot_for_another_active_tenant() {
+    fn tenant_with_long_or_unmeasured_jobs_leaves_one_slot_for_other_tenants() {
         for (slots, ran, allowed) in
             [(8, None, 7), (8, Some(401), 7), (8, Some(400), 99), (2, None, 1), (1, None, 99)]
         {

@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_that_becomes_first_in_line_polls_before_the_flow_is_suspended() {
+    fn next_signal_waiter_is_polled_before_the_flow_is_suspended() {
         let mut branches = line(true);
         assert_eq!(branches.advance(NOW), BranchAction::Idle);
         branches.remove(NOW, "z");
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn later_waits_for_a_signal_wake_at_their_deadline_or_when_the_first_wait_stalls() {
+    fn queued_signal_waiters_wake_at_their_deadline_or_after_a_grace_period() {
         assert_eq!(line(true).wake_due(NOW + HOUR, false).join(" "), "a b z");
         let mut branches = line(true);
         assert_eq!(branches.wake_due(NOW, true).join(" "), "z");

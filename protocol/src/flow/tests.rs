@@ -55,7 +55,7 @@ fn stored_step_is_replayed_once_and_only_as_the_same_kind_of_step() {
 }
 
 #[test]
-fn a_step_can_run_again_only_until_it_is_sent_to_the_store() {
+fn step_cannot_run_again_once_its_result_is_sent_to_the_store() {
     let it = &mut journal(Vec::new());
     assert_eq!(begin(it, "a"), Ok(StepLookup::New));
     assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
@@ -132,7 +132,7 @@ fn results_are_replayed_in_their_recorded_order_before_new_steps_run() {
 }
 
 #[test]
-fn handled_step_failure_is_retried_only_if_the_handler_later_returns_it() {
+fn failed_step_is_retried_only_if_its_error_caused_the_attempt_to_fail() {
     let it = &mut journal(Vec::new());
     assert_eq!(begin(it, "card"), Ok(StepLookup::New));
     it.fail("card", declined(), Origin::Unknown);
@@ -157,7 +157,7 @@ fn handled_step_failure_is_retried_only_if_the_handler_later_returns_it() {
 }
 
 #[test]
-fn value_is_rejected_if_json_would_turn_its_some_into_none() {
+fn value_is_rejected_if_an_option_would_become_none_after_a_json_round_trip() {
     fn survives<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> bool {
         read_back(value, &serde_json::to_string(value).unwrap()).is_ok()
     }

@@ -46,7 +46,7 @@ impl Ring {
 }
 
 #[test]
-fn write_replaces_an_outdated_or_future_dated_rollup_but_not_a_more_recent_one() {
+fn history_write_replaces_only_an_outdated_or_future_dated_rollup() {
     let mut ring = Ring::default();
     for (times, succeeded) in [
         ([60, 60], 10),
@@ -115,7 +115,7 @@ fn only_a_lasting_rise_in_run_time_is_reported_as_a_slowdown() {
 }
 
 #[test]
-fn filtered_figures_are_exact_or_marked_unknown() {
+fn filtered_history_is_exact_unless_marked_as_incomplete() {
     for seed in 0..8 {
         let (mut rng, mut ring) = (fastrand::Rng::with_seed(seed), Ring::default());
         let (handlers, pairs) = [(3, 3), (35, 60), (400, 100), (400, 900)][seed as usize % 4];
@@ -180,7 +180,7 @@ fn recovery_from_quick_failures_is_not_a_slowdown() {
 }
 
 #[test]
-fn each_kind_of_mark_has_its_own_limit() {
+fn history_markers_are_capped_separately_for_each_kind() {
     let mut ring = Ring::default();
     for kind in [MarkKind::Job, MarkKind::Start, MarkKind::Action] {
         for n in 0..20 {

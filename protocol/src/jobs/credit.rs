@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_credits_grow_with_the_commit_time_of_a_start_up_to_the_slot_count() {
+    fn slow_start_commits_add_at_most_one_extra_credit_per_slot() {
         let mut line = CreditLine::new(8);
         line.observe_service(ms(20));
         line.observe_start(ms(5));
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_for_a_slot_is_capped_at_a_second_when_batched_jobs_turn_out_to_be_long() {
+    fn job_started_in_advance_waits_at_most_a_second_if_running_jobs_slow_down() {
         let mut line = measured(ms(100));
         line.observe_wait(ms(100));
         line.grant(8);

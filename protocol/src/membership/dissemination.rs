@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn deaths_are_sent_first_then_the_least_sent_updates_then_the_newest() {
+    fn gossip_queue_sends_deaths_first_and_new_updates_before_repeats() {
         let mut queue = GossipQueue::default();
         queue.push(member("alive-1", MemberState::Alive));
         assert_eq!(datagram(&mut queue, None, 9).1, ["alive-1"]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn update_about_a_member_is_sent_only_to_others_and_a_limited_number_of_times() {
+    fn member_update_is_gossiped_to_other_members_a_limited_number_of_times() {
         let mut queue = GossipQueue::default();
         queue.push(member("a", MemberState::Alive));
         assert_eq!(datagram(&mut queue, Some("a"), 3).1, [""; 0]);

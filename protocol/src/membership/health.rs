@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_nacks_worsen_health_and_acks_restore_it() {
+    fn health_score_worsens_with_missing_nacks_and_recovers_with_acks() {
         let mut health = Health::default();
         health.probe_failed(0);
         assert_eq!(health.score(), 0, "three helpers saw the same: the target is gone, not I");
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn timer_is_late_after_a_quarter_period() {
+    fn timer_counts_as_late_if_delayed_by_more_than_a_quarter_period() {
         let period = Duration::from_millis(100);
         assert!(!is_late(Duration::from_millis(25), period));
         assert!(is_late(Duration::from_millis(26), period));

@@ -173,7 +173,7 @@ fn census_counts_small_queues_exactly_without_exceeding_its_read_budget() {
 }
 
 #[test]
-fn census_stays_valid_in_proportion_to_the_time_that_counting_took() {
+fn census_lifetime_grows_with_the_cost_of_counting() {
     let lifetime = |took_ms, cost_max_ms| {
         let findings = CensusFindings {
             cost_max: Duration::from_millis(cost_max_ms),
@@ -194,7 +194,7 @@ fn census_stays_valid_in_proportion_to_the_time_that_counting_took() {
 }
 
 #[test]
-fn recounts_that_changes_force_before_a_census_expires_are_rate_limited() {
+fn forced_census_recounts_are_rate_limited() {
     let mut forced = ForcedCounts::default();
     // Simulates one change per second for a minute, and returns the seconds at which a change
     // forced a new count.
@@ -209,7 +209,7 @@ fn recounts_that_changes_force_before_a_census_expires_are_rate_limited() {
 }
 
 #[test]
-fn number_of_recounts_allowed_in_a_row_does_not_depend_on_the_census_lifetime() {
+fn burst_limit_for_recounts_is_independent_of_the_census_lifetime() {
     for seed in 0..200 {
         let (mut rng, mut forced) = (fastrand::Rng::with_seed(seed), ForcedCounts::default());
         let admitted = (0..30).filter(|step| {
@@ -236,7 +236,7 @@ fn node_starts_counting_if_the_census_has_expired_and_no_other_node_is_counting(
 }
 
 #[test]
-fn queues_keep_their_limited_metrics_labels_from_one_census_to_the_next() {
+fn labelled_queues_keep_their_metric_labels_in_the_next_census() {
     let census = |due: &dyn Fn(u64) -> u64, previous: &[QueueName]| {
         let mut queues: Vec<_> = (0..1_100).map(|n| queue(&format!("q{n:04}"), due(n))).collect();
         queues[500].paused_ms = Some(NOW_MS);
@@ -266,7 +266,7 @@ fn queues_keep_their_limited_metrics_labels_from_one_census_to_the_next() {
 }
 
 #[test]
-fn paused_queue_needs_attention_only_with_a_backlog() {
+fn overview_warns_about_a_paused_queue_only_if_it_has_due_jobs() {
     let paused = |minutes: u64, due| {
         let paused = vec![("mail".parse().unwrap(), NOW_MS - minutes * MINUTE_MS)];
         messages(&Facts { paused, ..facts(vec![node("a", 1.0, 0.0)], due) })
@@ -399,7 +399,7 @@ fn gossip_about_another_generation_is_ignored() {
 }
 
 #[test]
-fn a_mesh_without_working_nodes_needs_attention() {
+fn overview_warns_if_no_node_is_taking_jobs() {
     let draining = NodeStatus { state: NodeState::Draining, ..node("a", 0.0, 0.0) };
     assert_eq!(
         messages(&facts(vec![draining], 2)),
@@ -409,7 +409,7 @@ fn a_mesh_without_working_nodes_needs_attention() {
 }
 
 #[test]
-fn a_store_in_trouble_needs_attention() {
+fn overview_warns_about_a_slow_or_unavailable_store() {
     let healthy = facts(vec![node("a", 0.0, 0.0)], 0);
     let down = Facts { now_ms: NOW_MS + 40_000, error: Some("refused".into()), ..healthy.clone() };
     assert_eq!(

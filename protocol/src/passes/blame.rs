@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn pass_is_never_poisoned_by_crashes_during_which_other_passes_also_ran() {
+    fn pass_is_poisoned_only_if_it_crashes_while_running_alone() {
         let (free, alone) = (SlotWord::UNUSED, SlotWord::UNUSED.alone());
         for attempts in 2..=PASS_ATTEMPTS_MAX {
             assert_eq!(

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_in_claiming_is_lifted_or_restored_each_time_its_age_doubles() {
+    fn claim_pause_toggles_at_exponentially_growing_intervals() {
         let since = Instant::from_micros(7);
         let lifted = |attempt| -> Vec<u32> {
             let pause = ClaimPause { since, attempt };

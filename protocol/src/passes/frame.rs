@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_longer_than_the_payload_size_do_not_fit_unless_they_are_inline() {
+    fn payload_size_limit_does_not_apply_to_inline_arguments() {
         let call = CallDescriptor::from_bits(0xfffff << 32);
         assert!(!call.fits(65_536));
         let inline = CallDescriptor::from_bits(48 << 32);

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn take_returns_the_total_dropped_replies_of_a_client_only_once() {
+    fn taking_the_count_of_dropped_replies_resets_the_count() {
         let table: [AtomicU64; 2] = Default::default();
         for (name, count) in [("a", 1), ("", 5), ("b", u64::MAX), ("a", 2), ("c", 0)] {
             record(&table, name, count);

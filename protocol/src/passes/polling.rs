@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn never_policy_sleeps_immediately_while_always_policy_keeps_polling() {
+    fn idle_thread_sleeps_or_polls_according_to_its_fixed_spin_policy() {
         assert_eq!(AdaptiveSpin::new(Spin::Never).found_nothing(at(0)), IdleAction::Sleep);
         assert_eq!(polls_before_sleep(&mut AdaptiveSpin::new(Spin::Always), 1), 1_000_000);
     }
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn long_worker_pause_for_a_polling_client_shrinks_away_within_nine_empty_polls() {
+    fn worker_pause_shrinks_to_the_minimum_within_nine_empty_polls() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
         (0..9_999).for_each(|_| spinning.found(at(0)));
         assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses: WORKER_PAUSES });
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn inline_polling_becomes_rare_after_repeated_misses_until_it_finds_a_reply() {
+    fn inline_polling_backs_off_after_repeated_misses() {
         let mut budget = InlinePollBudget::default();
         for _ in 0..BUDGET {
             assert!(budget.is_worth_it());

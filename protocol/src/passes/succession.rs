@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn new_client_prefers_slots_left_under_its_name_then_unused_ones_then_any() {
+    fn new_client_prefers_its_former_slots_and_then_unused_slots() {
         let ranges = [Some("b"), None, Some("a")];
         assert_eq!(choose("a", &ranges), Some((RangeChoice::SameName, 2)));
         assert_eq!(choose("c", &ranges), Some((RangeChoice::Clean, 1)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_a_dead_client_are_not_taken_until_its_long_retention_expires() {
+    fn dead_client_keeps_its_slots_until_its_custom_reply_retention_expires() {
         let at = |seconds: u64| Instant::from_micros(seconds * 1_000_000);
         let rank = |is_named, left: Option<u64>, retention: Option<u64>| {
             let retention = retention.map(Duration::from_secs);

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn child_result_is_redacted_according_to_its_handler_or_hidden_if_that_is_unknown() {
+    fn child_result_is_redacted_by_the_rules_of_the_child_handler() {
         let (by_field, mut by_handler) = (hiding_pins(), Redaction::default());
         by_handler.add(|owner, part, value| {
             if owner == "secret" && part == DataKind::Result {

@@ -69,7 +69,7 @@ fn idle_node_polls_for_parcels_only_if_it_has_unlinked_peers_and_no_notification
 }
 
 #[test]
-fn payload_is_sent_to_an_unknown_node_only_after_that_node_has_sent_one() {
+fn relay_can_reply_to_an_unknown_node_but_cannot_contact_it_first() {
     let (mut a, mut b, mut table) = (end("a", true), end("b", false), JobTable::default());
     b.handle(at_ms(0), payload("a", false, vec![0]));
     assert_eq!(run(&mut b, &mut table, 0), [Effect::Unreachable(node("a"), SERVICE, vec![0])]);

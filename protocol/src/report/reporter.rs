@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_whose_flows_only_sleep_is_reported_as_making_progress_without_rates() {
+    fn queue_of_sleeping_flows_is_reported_as_making_progress() {
         let (mut node, mut observed) = (Node::new(), Observed::default());
         observed.attempts.moved(None);
         let report = node.observe(observed).unwrap();

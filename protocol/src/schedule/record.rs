@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_declaration_wins_while_its_node_is_live() {
+    fn newest_schedule_declaration_wins_while_the_declaring_node_is_alive() {
         let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let [old, new] = ["old", "new"].map(|cron| definition(cron, ScheduleSource::Code));
         let mut first = ScheduleRecord::declare(None, &old, &a, true, |_| true, 10).unwrap();

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_tick_is_still_enqueued_if_it_fell_into_a_store_outage() {
+    fn latest_missed_tick_is_enqueued_after_a_store_outage() {
         let now = 5 * HOUR + HOUR / 2;
         assert_eq!(hourly(CatchUp::Skip, HOUR, now, 4 * HOUR), (Some((2, 4)), vec![5]));
         assert_eq!(hourly(CatchUp::Skip, HOUR, now, HOUR / 4), (Some((2, 5)), vec![]));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_of_connections_never_evicts_one_in_a_later_handshake_phase() {
+    fn handshake_flood_never_evicts_a_connection_in_a_later_phase() {
         for (proven, flood) in [
             (ConnectionPhase::Opened, ConnectionPhase::Accepted),
             (ConnectionPhase::Confirmed, ConnectionPhase::Opened),

@@ -113,7 +113,7 @@ mod order {
     }
 
     #[test]
-    fn rewinding_a_walker_finds_the_skipped_passes_of_a_newly_registered_closure() {
+    fn rewound_ring_walker_finds_previously_skipped_passes() {
         let heap = heap(2, 4);
         heap.submit(0, call(BLUE));
         heap.submit(1, call(RED));
@@ -125,7 +125,7 @@ mod order {
     }
 
     #[test]
-    fn pass_in_a_reused_slot_does_not_inherit_the_queue_position_of_a_cancelled_pass() {
+    fn reused_pass_slot_gets_a_new_queue_position() {
         let heap = heap(3, 8);
         let taken_back = heap.submit(0, call(RED));
         heap.submit(1, call(RED));
@@ -138,7 +138,7 @@ mod order {
     }
 
     #[test]
-    fn hint_ring_works_after_a_killed_process_left_its_head_or_tail_behind() {
+    fn hint_ring_recovers_from_a_stale_head_or_tail_index() {
         let heap = heap(2, 4);
         let mut walker = Walker::default();
         heap.submit(0, call(RED));
@@ -361,7 +361,7 @@ mod recovery {
     }
 
     #[test]
-    fn second_recovery_changes_no_pass_and_only_notifies_clients_again() {
+    fn repeated_recovery_leaves_pass_states_unchanged() {
         let heap = after_a_death();
         recover(&heap, FIRST);
         let before = states(&heap);
@@ -404,7 +404,7 @@ mod recovery {
     }
 
     #[test]
-    fn rehint_adds_each_missing_hint_once_to_the_ring_of_its_priority() {
+    fn missing_hints_are_restored_exactly_once() {
         let heap = heap(6, 16);
         heap.submit(0, call(RED));
         submit_unhinted(&heap, 1, call(RED));
@@ -468,7 +468,7 @@ mod sleepers {
     }
 
     #[test]
-    fn worker_that_wakes_by_itself_detects_that_it_was_also_selected_for_waking() {
+    fn waking_worker_detects_a_concurrent_wake_up_request() {
         let heap = heap(1, 2);
         let board = heap.board();
         board.fall_asleep(FIRST);

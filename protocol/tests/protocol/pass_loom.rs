@@ -666,7 +666,7 @@ fn no_pass_is_lost_if_a_submitter_is_killed_while_compacting_the_hint_ring() {
 }
 
 #[test]
-fn pass_with_an_unknown_closure_does_not_keep_a_worker_from_later_passes() {
+fn worker_skips_a_pass_with_an_unknown_closure() {
     killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(2, 4);
         host.submit_call(0, 5, call(BLUE));

@@ -164,7 +164,7 @@ fn encryption_key_is_parsed_from_base64_and_displayed_only_as_its_id() {
 /// See Serf issue 579. The old and the new encryption key are chosen to have the same identifying
 /// byte in the header, which happens for one pair of keys in 255.
 #[test]
-fn nodes_interoperate_only_if_at_most_one_phase_apart_in_an_encryption_key_rollout() {
+fn nodes_interoperate_only_within_one_phase_of_a_key_rollout() {
     let (old, new) = (key(1), lookalike(&key(1)));
     let of = |keys: &[&Key]| Keyring::new(keys.iter().copied().cloned()).unwrap();
     let [accept, send, require] = Encryption::ALL.map(|it| of(&[&old]).with_encryption(it));
@@ -242,7 +242,7 @@ fn nodes_work_together_if_they_are_at_most_one_wire_version_apart() {
 }
 
 #[test]
-fn only_a_newer_version_may_append_to_a_message() {
+fn trailing_bytes_are_accepted_only_from_a_newer_wire_version() {
     let [mut old, mut new] = [0, 1].map(|ahead| Node::ahead("a", Keyring::default(), ahead));
     let mut bytes = new.send(&old, DatagramBody::Updates);
     assert!(bytes.len() > old.send(&new, DatagramBody::Updates).len());
@@ -301,7 +301,7 @@ fn datagram_is_accepted_only_by_its_addressee_and_only_if_intact_and_not_replaye
 }
 
 #[test]
-fn restarted_node_rejects_datagrams_for_its_previous_generation_except_pings() {
+fn restarted_node_accepts_only_pings_among_datagrams_for_its_old_generation() {
     let [mut a, b] = pair();
     let mut restarted =
         Node::of(Sender { generation: Generation(3), ..sender("b") }, keyring(&[1]));
@@ -351,7 +351,7 @@ fn changing_name_or_address_does_not_bypass_rate_limit() {
 }
 
 #[test]
-fn no_handshake_survives_a_change_of_any_frame() {
+fn handshake_fails_if_any_frame_is_modified() {
     let [a, b] = pair();
     let in_the_clear = ["a", "b"].map(|name| Node::new(name, Keyring::default()));
     let in_the_clear = recording(&in_the_clear[0], &in_the_clear[1]);

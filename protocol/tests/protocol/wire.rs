@@ -574,7 +574,7 @@ fn invalid_name_fails_to_decode() {
 }
 
 #[test]
-fn a_list_one_longer_than_its_bound_is_refused() {
+fn decoding_rejects_lists_above_the_maximum_length() {
     let finished = |n: usize| {
         let body = DatagramBody::Finished { jobs: vec![JobId::from_bytes([0; 16]); n] };
         codec::decode::<DatagramBody, DATAGRAM_DECODE_BYTES_MAX>(&codec::encode(&body))

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn job_terms_missing_from_an_input_line_default_to_the_command_line_flags() {
+    fn omitted_job_options_default_to_the_command_line_flags() {
         let maker = maker(
             r#"{"handler":"resize","at_most_once":true,"expires_in":"60s","serial":"s","timeout":"2500us"}"#,
         );

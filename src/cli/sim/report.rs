@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metric_is_shown_as_its_median_or_as_never_if_infinite() {
+    fn metrics_are_formatted_as_median_and_range() {
         let figure = |values: &[f64]| Figure(values.to_vec());
         assert_eq!(figure(&[1.0, 2.0, 9.0]).text(1), "2.0");
         assert_eq!(figure(&[1.0, 2.0]).text(1), "1.5");

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn listed_hour_ticks_once_when_daylight_saving_skips_or_repeats_it() {
+    fn fixed_hour_schedule_fires_once_across_a_daylight_saving_change() {
         let of = |day| ticks("30 2,14 * * *", "Europe/Berlin", day, 2);
         assert_eq!(of("2026-03-29T00:00:00Z"), ["2026-03-29T01:00:00Z", "2026-03-29T12:30:00Z"]);
         assert_eq!(of("2026-10-25T00:00:00Z"), ["2026-10-25T00:30:00Z", "2026-10-25T13:30:00Z"]);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skipped_tick_alert_is_cleared_by_a_later_tick_even_if_its_job_was_a_duplicate() {
+    fn deduplicated_tick_still_clears_the_skipped_tick_alert() {
         let status = |duplicate_ms| ScheduleStatus {
             error: None,
             last_skipped_ms: Some(1_000),

@@ -119,7 +119,7 @@ async fn a_job_runs_in_another_process_and_its_result_is_typed() {
 }
 
 #[actix::test]
-async fn job_that_aborts_its_worker_is_retried_and_node_survives() {
+async fn job_is_retried_after_crashing_its_worker_process() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
     let workers = Workers::of(directory.path());
@@ -217,7 +217,7 @@ async fn job_is_retried_until_a_worker_joins() {
 }
 
 #[actix::test]
-async fn node_with_handlers_in_workers_fails_to_start_unless_passes_are_configured() {
+async fn startup_fails_if_worker_process_handlers_lack_a_pass_configuration() {
     let builder = Mesh::builder("a").job_in_workers::<Square>(JobOptions::new());
     let error = builder.start().await.unwrap_err();
     assert!(matches!(error, StartError::NoPasses(_)));

@@ -238,7 +238,7 @@ async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
-async fn node_whose_old_address_forwards_to_itself_reports_no_id_conflict() {
+async fn node_does_not_mistake_itself_for_a_duplicate_at_its_old_address() {
     let cluster = Cluster::start(0, &[]).await;
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let new = std::net::SocketAddr::from(([127, 0, 0, 2], ports::reserved().port()));

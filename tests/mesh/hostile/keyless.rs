@@ -102,7 +102,7 @@ async fn invalid_frames_close_only_the_connection_that_carried_them() {
 }
 
 #[actix::test]
-async fn a_flood_of_rubbish_makes_no_healthy_node_look_dead() {
+async fn flood_of_invalid_datagrams_causes_no_false_deaths() {
     let cluster = Cluster::start(2, &[]).await;
     let socket = cluster.attacker(Keyring::default()).udp;
     let flood = move || (0..sized(10_000, 50_000)).for_each(|_| drop(socket.send(&[0x6d; 600])));

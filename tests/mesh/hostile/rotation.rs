@@ -46,7 +46,7 @@ async fn key_rollout_and_rotation_under_load_cause_no_suspicion_or_failed_steal(
 }
 
 #[actix::test]
-async fn node_that_missed_a_key_rotation_names_its_old_key_and_joins_with_the_new_one() {
+async fn node_can_rejoin_with_the_new_key_after_missing_a_key_rotation() {
     let mut cluster = Cluster::start(3, &[1]).await;
     cluster.nodes.pop().unwrap().shutdown(Duration::ZERO).await;
     for phase in [&[1, 2][..], &[2, 1], &[2]] {

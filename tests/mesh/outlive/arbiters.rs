@@ -170,7 +170,7 @@ async fn poison_job_is_dead_after_three_node_crashes() {
 }
 
 #[actix::test]
-async fn jobs_that_ran_beside_a_poison_job_rerun_once_and_are_not_blamed_for_the_crash() {
+async fn jobs_interrupted_by_a_poison_job_rerun_only_once() {
     #[derive(Serialize, Deserialize)]
     struct Neighbour {
         is_poison: bool,

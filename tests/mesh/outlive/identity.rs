@@ -23,7 +23,7 @@ async fn refused(builder: MeshBuilder) -> String {
 }
 
 #[actix::test]
-async fn node_with_another_store_mesh_name_or_hash_ring_is_told_why_it_cannot_join() {
+async fn join_error_names_the_setting_that_differs_from_the_mesh() {
     let [a, b] = folders();
     let one = of("one", a.path()).start().await.unwrap();
     let seed = one.gossip_addr().to_string();

@@ -81,7 +81,7 @@ fn status(folder: &Path, socket: &Path) -> String {
 }
 
 #[test]
-fn a_full_pipe_that_nobody_reads_delays_no_node() {
+fn node_keeps_running_when_its_output_pipes_are_full() {
     let folder = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").unwrap();
     let full_pipe = || {
         let (reader, mut writer) = std::io::pipe().unwrap();

@@ -61,7 +61,7 @@ async fn node_id_can_be_taken_over_only_if_its_lease_is_no_longer_renewed() {
 }
 
 #[actix::test]
-async fn overview_and_doctor_show_that_only_replicas_with_an_encryption_key_link() {
+async fn overview_and_doctor_report_a_keyless_replica_as_unlinked() {
     let t = Subject::sqlite();
     let a = replica(&t).id("a").keys([key(1)]).start().await.unwrap();
     let b = replica(&t).id("b").keys([key(1)]).start().await.unwrap();

@@ -90,7 +90,7 @@ impl Job for Large {
 }
 
 #[actix::test]
-async fn stalled_store_queues_bounded_enqueues_and_rejects_the_rest() {
+async fn stalled_store_rejects_enqueues_once_too_many_are_waiting() {
     const CALLERS: usize = 100;
     // The number of enqueues that can wait for the store, with 64 MiB of arguments in total.
     const WAITING: usize = 64;

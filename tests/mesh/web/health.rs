@@ -41,7 +41,7 @@ async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
 /// A Kubernetes service might not list its single replica until that node has started. A TCP relay
 /// simulates the service.
 #[actix::test]
-async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
+async fn node_is_ready_if_it_is_its_own_only_seed() {
     let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seed = service.local_addr().unwrap().to_string();
     let mesh = Mesh::builder("a").seed(seed).start().await.unwrap();

@@ -80,7 +80,7 @@ async fn each_route_admits_only_its_permitted_roles() {
 }
 
 #[actix::test]
-async fn change_without_origin_header_requires_a_token() {
+async fn write_request_requires_a_token_if_the_origin_header_is_missing() {
     let shop = Shop::start(None, |access| access.or_login(login)).await;
     let ada = shop.anonymous.with("Cookie: account=ada");
     for (header, with_token, with_cookie) in [
@@ -100,7 +100,7 @@ async fn change_without_origin_header_requires_a_token() {
 }
 
 #[actix::test]
-async fn login_rejects_anonymous_clients_and_short_or_reused_read_token_is_refused() {
+async fn access_control_rejects_anonymous_clients_and_weak_read_tokens() {
     let shop = Shop::start(None, |_| Access::login(login)).await;
     shop.anonymous.expect(401, "GET /overview", "").await;
     shop.anonymous.with("Cookie: account=bob").ok("GET /overview").await;

@@ -149,7 +149,7 @@ async fn flows_are_resumed_and_rewound_on_postgres() {
 }
 
 #[actix::test]
-async fn actions_on_a_job_deduplicated_in_the_inbox_apply_to_the_job_with_its_unique_key() {
+async fn actions_on_a_deduplicated_inbox_job_apply_to_the_original_job() {
     let dir = ShellDir::new();
     let mesh = super::flows::node().store(Store::sqlite(dir.0.path().join("meshwork.db")));
     let Shop { api, .. } = &Shop::serve(mesh.start().await.unwrap(), |access| access);
@@ -170,7 +170,7 @@ async fn actions_on_a_job_deduplicated_in_the_inbox_apply_to_the_job_with_its_un
 }
 
 #[actix::test]
-async fn retrying_dependants_fails_if_none_is_requeued() {
+async fn retrying_dependants_returns_a_conflict_if_their_prerequisite_is_dead() {
     let Shop { api, .. } = &Shop::open().await;
     let first = api.enqueue(json!({ "handler": "echo", "arguments": { "error": "no" } })).await;
     api.run(json!({ "handler": "echo", "after": [first] })).await;

@@ -49,7 +49,7 @@ async fn viewer_gets_no_buttons_until_signing_in() {
 }
 
 #[actix::test]
-async fn link_to_a_job_shows_redacted_arguments_after_signing_in_with_the_read_token() {
+async fn job_page_shows_redacted_arguments_to_a_read_only_user() {
     const READ_TOKEN: &str = "only-for-looking-at";
     let mesh = node("a").start().await.unwrap();
     let job = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();

@@ -18,7 +18,7 @@ async fn bid(tab: &Tab, bidder: &str, euros: u32) {
 }
 
 #[actix::test]
-async fn two_auction_pages_show_the_same_sale_after_the_node_hosting_the_actor_is_killed() {
+async fn auction_pages_agree_after_the_actor_host_is_killed() {
     let mut tab = Tab::new().await;
     let mut auction = Process::spawn(
         Command::new(example("auction")).stdin(Stdio::piped()).stdout(Stdio::piped()),

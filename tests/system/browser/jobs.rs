@@ -6,7 +6,7 @@ use super::shop::{LATER, charge, failing, node, open, until_stored};
 use crate::api::flows;
 
 #[actix::test]
-async fn job_filters_and_the_open_job_are_restored_by_a_reload_and_by_the_back_button() {
+async fn job_view_survives_a_reload_and_back_navigation() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue_all((0..60).map(|_| charge("ada").queue("q&a").run_after(LATER))).await.unwrap();
     let dead = mesh.enqueue(failing("bob", "100% #1 a+b?")).await.unwrap();

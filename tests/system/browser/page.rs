@@ -94,7 +94,7 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
 }
 
 #[actix::test]
-async fn embedded_dashboard_asks_for_a_token_and_escapes_names_and_reconnects() {
+async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
     const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
     let tab = Tab::new().await;
     let folder = tempfile::tempdir().unwrap();

@@ -42,7 +42,7 @@ fn a_node_is_listed_and_drained_in_a_custom_schema() {
 }
 
 #[test]
-fn text_search_and_retry_now_work_in_a_custom_schema() {
+fn cli_can_search_and_run_jobs_early_in_a_custom_schema() {
     let server = Server::start(false);
     search_and_run_now(&format!("{}&schema=work", server.url("postgres")));
 }

@@ -383,7 +383,7 @@ async fn pooler_is_detected_and_errors_name_the_pooler_setting_to_change() {
 }
 
 #[actix::test]
-async fn an_encrypted_connection_is_not_taken_for_a_pooled_one() {
+async fn tls_connection_is_not_mistaken_for_a_pooled_connection() {
     let site = Site::with_tls();
     let url = format!("postgres://encrypted@127.0.0.1:{}/postgres", site.server.port());
     let options = PostgresOptions::new(&format!("{url}?sslmode=require")).unwrap();

@@ -244,7 +244,7 @@ async fn each_actor_call_writes_three_rows() {
 }
 
 #[actix::test]
-async fn pruning_scans_the_actor_messages_that_it_must_keep_at_most_twice() {
+async fn pruning_does_not_repeatedly_scan_retained_actor_messages() {
     let t = Subject::postgres().await;
     let finished = "
         INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
@@ -557,7 +557,7 @@ async fn node_uses_three_connections_and_opens_a_fourth_for_actor_turns() {
 }
 
 #[actix::test]
-async fn jobs_enqueued_through_sql_share_announcements_and_are_left_to_their_affinity_node() {
+async fn sql_enqueues_batch_their_notifications_and_respect_node_affinity() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;

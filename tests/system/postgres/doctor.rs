@@ -169,7 +169,7 @@ fn doctor_reports_obstacles_to_vacuum() {
 }
 
 #[test]
-fn without_auto_migrate_a_node_starts_only_after_migrate() {
+fn node_needs_a_manual_migration_if_auto_migrate_is_off() {
     let server = Server::start(false);
     for db in [server.tcp_url("postgres"), "jobs.db".into()] {
         let (dir, flags) = (ShellDir::new(), format!("--db {db} --auto-migrate=false"));

@@ -222,7 +222,7 @@ async fn store_leaves_no_state_in_a_pooled_session() {
 }
 
 #[actix::test]
-async fn node_without_its_connection_for_jobs_cannot_renew_its_lease() {
+async fn lease_renewal_fails_while_the_job_connection_is_down() {
     let server = Server::start(false);
     server.ask("postgres", "CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app");
     let url = format!("postgres://app@127.0.0.1:{}/postgres", server.port());

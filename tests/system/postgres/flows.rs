@@ -167,7 +167,7 @@ async fn finishing_a_child_notifies_a_parent_on_the_same_node() {
 }
 
 #[actix::test]
-async fn concurrent_signals_reach_one_job_even_if_an_open_transaction_holds_its_unique_key() {
+async fn racing_signals_and_an_sql_enqueue_create_one_job_per_unique_key() {
     for (ending, has_won) in [("COMMIT", true), ("ROLLBACK", false)] {
         let t = Subject::postgres().await;
         let (url, user) = (SERVER.url(&t.database()), client(&t).await);
@@ -221,7 +221,7 @@ async fn duplicate_sql_signal_is_delivered_once_if_its_job_is_retried_before_com
 }
 
 #[actix::test]
-async fn signal_committed_after_its_job_died_stays_only_with_the_next_job_of_its_unique_key() {
+async fn late_duplicate_signal_is_kept_only_for_the_current_unique_key_holder() {
     let t = Subject::postgres().await;
     let (a, user) = (running(&t.store, [holder(1)]).await, client(&t).await);
     let send =
@@ -276,7 +276,7 @@ impl Released {
 }
 
 #[actix::test]
-async fn migration_lets_existing_flows_unwind_before_the_next_job_of_their_serial_key_runs() {
+async fn migrated_flow_keeps_its_serial_key_until_its_compensations_finish() {
     let old = Released::with_jobs(&["a", "b", "b"]);
     for (parent, add_child, n) in
         [(1, "undo", 11), (1, "undo", 12), (1, "attached", 4), (4, "attached", 5), (2, "undo", 21)]
@@ -303,7 +303,7 @@ async fn migration_lets_existing_flows_unwind_before_the_next_job_of_their_seria
 }
 
 #[actix::test]
-async fn serial_key_hold_added_by_migration_does_not_block_a_child_of_a_running_compensation() {
+async fn child_of_a_compensation_can_still_run_after_the_migration() {
     let old = Released::with_jobs(&["a", "a"]);
     old.add_child(1, "undo", 11);
     old.set(1, "state = 6, finished_ms = 1");
@@ -316,7 +316,7 @@ async fn serial_key_hold_added_by_migration_does_not_block_a_child_of_a_running_
 }
 
 #[actix::test]
-async fn deleting_a_flow_that_was_cancelled_before_the_migration_spares_its_retried_child() {
+async fn deleting_a_migrated_cancelled_flow_does_not_cancel_its_retried_child() {
     let old = Released::with_jobs(&["a"]);
     old.add_child(1, "attached", 2);
     old.set(1, "state = 7, finished_ms = 1");

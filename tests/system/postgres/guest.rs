@@ -242,7 +242,7 @@ async fn sql_signals_are_validated_and_deduplicated_at_every_isolation_level() {
 }
 
 #[actix::test]
-async fn committed_sql_signal_answers_one_wait_even_before_a_node_has_processed_it() {
+async fn sql_signal_can_be_received_exactly_once_as_soon_as_it_commits() {
     let name = migrated().await;
     let ask = |sql: &str| SERVER.ask(&name, sql);
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
@@ -326,7 +326,7 @@ async fn batches_with_the_same_unique_keys_in_any_order_do_not_deadlock() {
 }
 
 #[actix::test]
-async fn new_attempt_terminates_the_transaction_of_the_earlier_attempt_but_no_other_session() {
+async fn new_attempt_terminates_only_the_transaction_of_the_previous_attempt() {
     let name = migrated().await;
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
     let (app, transactions) = (client(&name).await, Transactions::new(&options).unwrap());

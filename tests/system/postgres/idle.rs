@@ -80,7 +80,7 @@ impl Handles<Ring> for Alarm {
 }
 
 #[actix::test]
-async fn node_is_not_idle_while_flows_retries_actors_or_rate_limited_jobs_have_work_left() {
+async fn node_becomes_idle_only_after_all_follow_up_work_has_finished() {
     let folder = folder_in_memory();
     let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
     for store in [postgres, Store::sqlite(folder.path().join("jobs.db"))] {
@@ -95,7 +95,7 @@ async fn node_is_not_idle_while_flows_retries_actors_or_rate_limited_jobs_have_w
 }
 
 #[actix::test]
-async fn node_is_not_idle_until_it_runs_a_job_queued_behind_many_unserved_sql_jobs() {
+async fn unserved_backlog_does_not_hide_a_runnable_job_from_the_idle_check() {
     let database = database(&SERVER);
     let store = Store::postgres(&SERVER.url(&database)).unwrap();
     meshwork::Client::connect(store.clone()).await.unwrap();

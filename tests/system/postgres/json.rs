@@ -52,7 +52,7 @@ async fn enqueue_json_accepts_and_rejects_the_same_texts_as_the_library() {
 }
 
 #[actix::test]
-async fn deduplicated_prerequisite_is_replaced_in_place_by_the_job_with_its_unique_key() {
+async fn dependency_on_a_duplicate_job_is_redirected_to_the_original_job() {
     let t = Subject::postgres().await;
     let client = connect(&t).await;
     let holder = enqueue(&client, "text", r#"{"handler":"h","unique":"u"}"#).await.unwrap()[0];

@@ -21,7 +21,7 @@ async fn start_both(url: &str, wait: Duration) -> [Result<(), String>; 2] {
 }
 
 #[actix::test]
-async fn startup_waits_for_a_late_server_but_fails_on_a_rejected_login() {
+async fn startup_retries_an_unavailable_database_but_not_a_rejected_login() {
     let server = Server::start(false);
     server.stop(false);
     let access = "local all all trust\nhost all guest 127.0.0.1/32 scram-sha-256\n";

@@ -268,7 +268,7 @@ async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
 }
 
 #[actix::test]
-async fn new_job_with_a_serial_key_does_not_overtake_the_parked_jobs_of_its_limit_key() {
+async fn new_serial_job_does_not_overtake_parked_jobs_with_the_same_limit_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(4)).await;
@@ -320,7 +320,7 @@ async fn stalled_transaction_that_locks_a_gate_delays_only_the_jobs_of_that_gate
 }
 
 #[actix::test]
-async fn claim_that_found_other_jobs_does_not_park_a_job_whose_gate_is_locked_but_not_full() {
+async fn job_is_not_parked_merely_because_its_gate_is_locked() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
@@ -341,7 +341,7 @@ async fn claim_that_found_other_jobs_does_not_park_a_job_whose_gate_is_locked_bu
 }
 
 #[actix::test]
-async fn concurrent_inserts_claim_their_own_jobs_with_exactly_half_of_the_permits() {
+async fn concurrent_inserts_take_only_half_of_the_permits() {
     for scope in LimitScope::ALL {
         for limit in [Limit::new().concurrency(12), Limit::new().rate(12, HOUR)] {
             let t = Subject::postgres().await;

@@ -111,7 +111,7 @@ async fn fast_path_calls_survive_a_lost_reply_without_leaving_children_claimed()
 }
 
 #[actix::test]
-async fn retried_registration_is_not_mistaken_for_that_of_another_process() {
+async fn node_registration_succeeds_despite_a_lost_reply() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
     let [a] = register(&store, ["a"]).await;
@@ -179,7 +179,7 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
 }
 
 #[actix::test]
-async fn open_transaction_of_a_frozen_node_does_not_prevent_reaping_its_lease() {
+async fn frozen_node_can_be_reaped_despite_its_open_transaction() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let silent = client(&t).await;

@@ -175,7 +175,7 @@ async fn with_expired_holder() -> (Subject, [Owner; 2]) {
 }
 
 #[actix::test]
-async fn open_transaction_that_reuses_the_unique_key_of_an_expired_job_blocks_no_node() {
+async fn uncommitted_reuse_of_an_expired_unique_key_blocks_no_node() {
     for (end, holder) in [("COMMIT", 2), ("ROLLBACK", 4)] {
         let (t, [a, b]) = with_expired_holder().await;
         let user = client(&t).await;
@@ -214,7 +214,7 @@ async fn only_one_of_two_racing_transactions_gets_the_unique_key_of_an_expired_j
 }
 
 #[actix::test]
-async fn setting_a_limit_is_not_blocked_by_reuse_of_the_unique_key_of_an_expired_job() {
+async fn limit_can_be_set_while_a_transaction_reuses_an_expired_unique_key() {
     let (t, _) = with_expired_holder().await;
     let user = client(&t).await;
     user.batch_execute(&format!("BEGIN; {}", enqueue_unique(2))).await.unwrap();
@@ -223,7 +223,7 @@ async fn setting_a_limit_is_not_blocked_by_reuse_of_the_unique_key_of_an_expired
 }
 
 #[actix::test]
-async fn the_migration_frees_jobs_that_the_previous_release_left_waiting_for_each_other() {
+async fn migration_unblocks_jobs_that_deadlocked_under_the_previous_release() {
     let database = released_database(&SERVER, 2);
     let (older, newer) = (id(1), id(2));
     // The newer job committed first, so it is first in line for the serial key. But it depends on

@@ -8,7 +8,7 @@ use meshwork_test_support::wait::eventually;
 use super::fixtures::client;
 
 #[actix::test]
-async fn concurrent_registration_of_a_node_id_fails_startup_only_if_its_address_differs() {
+async fn racing_registration_fails_startup_only_if_it_comes_from_another_address() {
     for is_predecessor in [true, false] {
         let t = Subject::postgres().await;
         register(&t.store, ["a"]).await;

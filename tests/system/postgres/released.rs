@@ -62,7 +62,7 @@ fn released_postgres_4_store_opens_and_runs() {
 }
 
 #[test]
-fn released_sql_interface_exists_in_a_new_store() {
+fn new_store_keeps_the_whole_released_sql_interface() {
     let server = Server::start(false);
     server.create("new", None);
     // The first node creates the schema.

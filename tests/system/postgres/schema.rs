@@ -121,7 +121,7 @@ async fn store_works_whatever_the_default_isolation_level() {
 }
 
 #[actix::test]
-async fn new_store_needs_an_encoding_that_holds_all_text() {
+async fn new_store_rejects_a_latin1_database_but_accepts_sql_ascii() {
     for (database, encoding) in [("latin", "LATIN1"), ("bytes", "SQL_ASCII")] {
         let create =
             format!("CREATE DATABASE {database} ENCODING {encoding} LOCALE 'C' TEMPLATE template0");

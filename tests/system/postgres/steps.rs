@@ -75,7 +75,7 @@ async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String
 }
 
 #[actix::test]
-async fn step_transaction_of_a_frozen_attempt_can_neither_block_the_next_attempt_nor_commit() {
+async fn stale_step_transaction_neither_commits_nor_blocks_the_next_attempt() {
     let t = Subject::postgres().await;
     SERVER.ask(&t.database(), EFFECTS);
     let (frozen, next) = (client(&t).await, client(&t).await);
@@ -166,7 +166,7 @@ async fn transactional_steps_take_effect_once() {
 }
 
 #[actix::test]
-async fn a_step_whose_statement_was_not_committed_fails_the_job_at_once() {
+async fn job_fails_permanently_if_a_transactional_step_does_not_commit_its_result() {
     // Each case has the step result that is recorded (if any), the transaction's last statement,
     // and the expected effects.
     let mistakes = [
@@ -199,7 +199,7 @@ async fn a_step_whose_statement_was_not_committed_fails_the_job_at_once() {
 }
 
 #[actix::test]
-async fn a_handler_with_a_transaction_cannot_begin_another_for_a_step() {
+async fn transactional_handler_cannot_start_a_step_transaction() {
     async fn both(job: Pay, cx: JobContext, _: PgTransaction) -> Result<[u32; 3], JobError> {
         pay(job, cx).await
     }

@@ -235,7 +235,7 @@ async fn jobs_with_circular_dependencies_still_run() {
 }
 
 #[actix::test]
-async fn job_runs_even_if_its_succeeded_prerequisite_is_pruned_before_the_enqueue_commits() {
+async fn pruning_a_succeeded_prerequisite_does_not_strand_an_uncommitted_job() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
@@ -255,7 +255,7 @@ async fn job_runs_even_if_its_succeeded_prerequisite_is_pruned_before_the_enqueu
 }
 
 #[actix::test]
-async fn next_job_of_a_serial_key_runs_even_if_its_predecessor_is_pruned_before_settling() {
+async fn pruning_a_finished_serial_job_does_not_strand_the_next_one() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };
@@ -272,7 +272,7 @@ async fn next_job_of_a_serial_key_runs_even_if_its_predecessor_is_pruned_before_
 
 /// Simulates a process that freezes in the middle of a commit.
 #[actix::test]
-async fn session_that_freezes_while_settling_is_terminated() {
+async fn postgres_terminates_a_session_that_stalls_while_settling_jobs() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };

@@ -154,7 +154,7 @@ async fn superseded_attempt_commits_nothing_and_does_not_block_its_successor() {
 }
 
 #[actix::test]
-async fn exhausted_pool_of_handler_connections_blocks_neither_lease_renewals_nor_other_jobs() {
+async fn exhausted_handler_pool_blocks_neither_lease_renewals_nor_other_jobs() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
     let control =
@@ -270,7 +270,7 @@ async fn store_backs_off_between_reconnections_to_a_read_only_server() {
 }
 
 #[actix::test]
-async fn request_that_times_out_during_a_retry_reports_the_error_that_caused_the_retry() {
+async fn request_timeout_reports_the_last_store_error() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
     let busy_wait = Duration::from_secs(3);
@@ -444,7 +444,7 @@ async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
 }
 
 #[actix::test]
-async fn a_handler_that_blocks_cannot_take_a_transaction() {
+async fn startup_rejects_a_blocking_handler_that_takes_a_transaction() {
     let blocks = |_: Add, _: PgTransaction| -> Result<u32, JobError> { Ok(0) };
     let started = Mesh::builder("a").job_blocking(blocks).start().await;
     assert!(matches!(started, Err(StartError::BlockingTransaction(name)) if name == "add"));

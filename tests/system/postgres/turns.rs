@@ -62,7 +62,7 @@ async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
 }
 
 #[actix::test]
-async fn committed_actor_message_runs_before_a_later_call_even_if_it_is_not_settled_yet() {
+async fn actor_call_cannot_overtake_a_message_committed_through_sql() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
     user.batch_execute("BEGIN").await.unwrap();
@@ -125,7 +125,7 @@ async fn turns_are_not_blocked_by_serial_key_locks_or_other_requests() {
 }
 
 #[actix::test]
-async fn actor_call_that_races_with_an_insert_of_the_same_job_id_takes_effect_once() {
+async fn actor_call_takes_effect_once_despite_a_racing_insert_of_the_same_id() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
     for n in 0..100 {
@@ -206,7 +206,7 @@ async fn turn_retried_after_a_broken_connection_takes_effect_once() {
 }
 
 #[actix::test]
-async fn deleted_timer_is_not_taken_for_a_lost_commit() {
+async fn deleted_timer_is_not_mistaken_for_a_lost_commit() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
     let [a] = register(store, ["a"]).await;
@@ -218,7 +218,7 @@ async fn deleted_timer_is_not_taken_for_a_lost_commit() {
 }
 
 #[actix::test]
-async fn client_insert_notifies_per_actor_message_only_if_there_are_few_messages() {
+async fn client_sends_per_actor_notifications_only_for_small_inserts() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;

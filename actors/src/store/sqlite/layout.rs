@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_prefixed_everywhere_but_in_strings_and_comments() {
+    fn sql_identifiers_are_prefixed_except_in_strings_and_comments() {
         for (sql, expected) in [
             (
                 "SELECT nodes.handlers FROM nodes, \"store\" WHERE x = 'it''s jobs' -- a node's jobs\n",

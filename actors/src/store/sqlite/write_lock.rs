@@ -320,7 +320,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn overdue_process_raises_the_flag_until_it_gets_the_lock() {
+    fn overdue_flag_stays_raised_until_the_waiting_process_gets_the_write_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [writer, overdue] = [(); 2].map(|()| opened(&path, LONG));
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusive_section_keeps_the_flag_up_after_a_commit() {
+    fn exclusive_section_keeps_the_overdue_flag_raised_between_commits() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusive_section_proceeds_although_a_suspended_process_has_its_flag_up() {
+    fn exclusive_section_ignores_the_overdue_flag_of_a_suspended_process() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));

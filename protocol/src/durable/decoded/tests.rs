@@ -142,7 +142,7 @@ fn unknown_field_does_not_move_to_an_object_with_another_id() {
 }
 
 #[test]
-fn undecodable_shelved_field_does_not_block_restoring_others() {
+fn undecodable_saved_field_does_not_prevent_restoring_the_other_fields() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Third {
@@ -236,7 +236,7 @@ fn state_with_a_possibly_renamed_field_is_rejected_instead_of_reset() {
 }
 
 #[test]
-fn removing_one_field_and_adding_another_can_pass_the_rename_check() {
+fn rename_check_accepts_a_new_field_that_is_unrelated_to_the_removed_field() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Declared {
@@ -251,7 +251,7 @@ fn removing_one_field_and_adding_another_can_pass_the_rename_check() {
 }
 
 #[test]
-fn values_under_both_a_field_name_and_its_alias_are_kept_but_fail_to_load() {
+fn state_fails_to_load_if_both_a_field_and_its_alias_have_a_value() {
     #[derive(Default, Serialize, Deserialize)]
     struct Sparse {
         #[serde(skip_serializing_if = "Option::is_none")]

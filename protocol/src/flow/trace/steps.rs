@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn trace_shows_a_flow_as_stopped_after_a_sleep_only_if_the_sleep_has_ended() {
+    fn trace_distinguishes_stopping_during_a_sleep_from_stopping_after_the_sleep() {
         for (left_ms, is_after) in [(0, true), (900, false)] {
             let stop = trace(JobState::Dead, 1, &[sleep(left_ms)], &[]).stop;
             assert_eq!(stop, Some(StopPoint { step: "nap".into(), is_after }));

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acquire_takes_half_the_free_space_and_leaves_the_rest_for_inserts() {
+    fn acquire_reserves_half_of_the_free_deque_space() {
         let mut capacity = Capacity::new(8);
         assert_eq!([0; 5].map(|_| capacity.acquire(1)), [4, 2, 1, 0, 0], "of 7, 3, 1");
         assert!(!capacity.reserve(1));

@@ -40,7 +40,7 @@ mod tests {
     use crate::jobs::deque::fixtures::at_ms;
 
     #[test]
-    fn insert_time_estimate_is_the_last_latency_or_the_current_wait_if_that_is_longer() {
+    fn insert_time_estimate_is_the_maximum_of_last_latency_and_current_wait() {
         let mut it = InsertTime::default();
         let told = |it: &InsertTime, ms| it.get(at_ms(ms)).as_millis();
         it.begin(at_ms(1_000));

@@ -94,7 +94,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, job};
 
     #[test]
-    fn released_last_attempt_makes_claims_skip_similar_jobs_until_a_timeout_or_a_success() {
+    fn claims_briefly_skip_similar_jobs_after_a_last_attempt_is_released_to_peers() {
         for succeeds in [true, false] {
             let (mut it, moved, other) = (LastRetries::default(), job(1).spec, job(2).spec);
             it.moved(moved.clone(), at_ms(8_000));

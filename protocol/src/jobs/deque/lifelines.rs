@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn work_can_reach_every_node_although_each_registers_with_only_log_n_peers() {
+    fn lifelines_connect_all_nodes_within_log_n_hops() {
         assert_eq!(lifelines_of(0, &ids(1)), []);
         for n in 2..70 {
             let ids = ids(n);

@@ -745,7 +745,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_job_runs_after_higher_priorities_have_overtaken_it_a_set_number_of_times() {
+    fn oldest_job_is_overtaken_only_a_bounded_number_of_times() {
         let mut deque = deque(3, NEVER);
         deque.push_sorted(vec![with_priority(1, false, 0, -9)]);
         deque.push_sorted((2..8).map(|n| entry(n, true, n)).collect());
@@ -756,7 +756,7 @@ mod tests {
     }
 
     #[test]
-    fn steal_prefers_jobs_that_the_victim_does_not_own_then_high_priority_then_old_jobs() {
+    fn steal_orders_jobs_by_affinity_then_priority_then_age() {
         let mut deque = deque(0, NEVER);
         let pinned = claimed(JobSpec { pinned: true, priority: 9, ..spec(7) }, 1);
         deque.push_sorted(vec![
@@ -803,7 +803,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_is_pushed_twice_keeps_the_claim_with_the_greater_fencing_token() {
+    fn deque_keeps_the_newest_claim_if_a_job_is_pushed_twice() {
         let mut deque = deque(0, NEVER);
         for token in [2, 3, 1] {
             deque.push_sorted(vec![DequeEntry {

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn node_polls_ten_times_as_often_if_it_is_the_poller_or_knows_an_unserved_handler() {
+    fn node_checks_rarely_for_unserved_jobs_unless_it_is_the_poller_or_has_found_some() {
         let polls = |is_poller, names: &[&str]| {
             let mut it = UnservedWatch::default();
             it.set_poller(at_ms(0), is_poller);

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_avoid_a_blocked_shard_unless_they_would_block_the_next_one_too() {
+    fn jobs_avoid_a_blocked_shard_unless_they_resemble_the_blocking_job() {
         let mut shards = Shards::new(3);
         let of = |shard, but: usize| {
             let on = |n: &usize| Shards::new(3).of(&tenant(*n)) == [shard];

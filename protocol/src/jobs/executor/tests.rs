@@ -411,7 +411,7 @@ fn job_without_a_handler_returns_to_the_store_unstarted() {
 }
 
 #[test]
-fn starts_of_jobs_that_wait_for_a_slot_are_undone_if_the_running_jobs_take_long() {
+fn job_started_in_advance_is_requeued_if_no_slot_is_freed_in_time() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(0), returned(0));
@@ -603,7 +603,7 @@ fn a_blocking_handler_keeps_its_slot() {
 }
 
 #[test]
-fn job_that_waits_for_a_blocked_shard_returns_to_the_store_and_frees_its_credit() {
+fn job_returns_to_the_store_if_its_shard_stays_blocked() {
     let mut executor = sharded(2, 2);
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
@@ -689,7 +689,7 @@ fn job_cancelled_before_getting_a_slot_never_runs() {
 }
 
 #[test]
-fn job_that_arrives_already_started_either_runs_or_has_its_start_undone() {
+fn executor_either_runs_or_requeues_a_job_that_is_already_marked_as_started() {
     let is_started = |n| run(ClaimedJob { started_in: Some(BEFORE), ..job(n) });
     let mut executor = opened(1);
     executor.handle(at_ms(0), is_started(0));
@@ -860,7 +860,7 @@ fn only_the_bad_result_is_replaced_when_the_store_rejects_a_batch_of_completions
 }
 
 #[test]
-fn error_text_that_the_store_rejects_is_replaced_once_without_changing_the_retry() {
+fn unstorable_error_text_is_replaced_without_changing_the_retry_delay() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     let delay = Duration::from_secs(7);

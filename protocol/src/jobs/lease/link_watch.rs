@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_renews_its_lease_but_never_joins_is_unlinked_after_a_grace_period() {
+    fn live_peer_is_marked_unlinked_if_it_does_not_join_within_the_grace_period() {
         let mut it = watch(false);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
         it.handle_timeout(at_ms(1_000));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn linked_node_ignores_an_unknown_peer_until_it_renews_its_lease_or_sends_a_report() {
+    fn unknown_peer_is_marked_unlinked_only_after_a_lease_renewal_or_a_report() {
         for renews in [true, false] {
             let mut it = watch(false);
             it.handle_member(at_ms(0), &node("c"), MemberState::Alive);

@@ -160,7 +160,7 @@ mod observer {
     }
 
     #[test]
-    fn observer_waits_for_its_own_term_or_that_of_the_holder_whichever_is_longer() {
+    fn observer_reaps_after_the_longer_of_the_two_configured_lease_terms() {
         for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
             let term = Some(Duration::from_secs(term_s));
             // A term also applies if the first listing of the lease lacked it.
@@ -214,7 +214,7 @@ mod observer {
     }
 
     #[test]
-    fn expiry_timer_restarts_if_a_lease_is_renewed_reappears_or_has_a_new_generation() {
+    fn any_change_to_a_lease_restarts_its_expiry_timer() {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
         observer.handle_leases(at(8_000), [(owner("a", 1), 8, None)]);
@@ -316,7 +316,7 @@ mod observer {
     }
 
     #[test]
-    fn member_that_is_not_a_watcher_still_scans_when_the_lease_of_a_dead_node_expires() {
+    fn even_a_non_watcher_schedules_a_scan_for_the_lease_expiry_of_a_dead_node() {
         let mut observer = third();
         observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
@@ -430,7 +430,7 @@ mod orphans {
     }
 
     #[test]
-    fn untracked_running_job_is_interrupted_unless_a_pending_request_may_have_started_it() {
+    fn audit_interrupts_an_untracked_job_only_if_no_start_request_is_pending() {
         let mut orphans = Orphans::new(config(), at(0));
         let starting =
             |ms, since| Audit { starting_since: Some(at(since)), ..audit(ms, &[], &[1, 2]) };

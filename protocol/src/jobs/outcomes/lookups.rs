@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn each_round_of_lookups_continues_where_the_last_one_reached_its_bound() {
+    fn lookup_round_resumes_where_the_previous_round_stopped() {
         let jobs = 2 * LOOKUP_ROTATION_MAX + 1;
         let mut queue = looked_up_once(jobs);
         let mut poll = || {

@@ -58,7 +58,7 @@ fn failed() -> StoreError {
 }
 
 #[test]
-fn success_on_this_node_answers_waiting_callers_and_those_that_arrive_just_after() {
+fn local_success_is_returned_to_callers_without_another_lookup() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(1), wait(1, 7));
     outcomes.handle(at_ms(1), wait(2, 7));
@@ -105,7 +105,7 @@ fn late_report_of_an_old_outcome_does_not_answer_the_caller_of_a_retried_job() {
 }
 
 #[test]
-fn caller_that_arrives_during_a_lookup_gets_its_result_only_if_the_job_succeeded() {
+fn new_caller_reuses_a_pending_lookup_only_if_the_job_succeeded() {
     let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
     for read in [Some(dead), Some(Recorded::Cancelled), None] {
         let mut outcomes = outcomes();
@@ -198,7 +198,7 @@ fn new_callers_are_refused_while_too_many_are_waiting() {
 }
 
 #[test]
-fn node_that_accepted_jobs_is_notified_of_the_first_outcome_at_once_then_in_batches() {
+fn outcome_notifications_are_batched_after_the_first_one() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(10), ended(0, "me"));
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(1_000)), "nobody is to be told");
@@ -293,7 +293,7 @@ fn first_lookup_of_a_new_job_is_delayed_unless_it_is_reported_as_finished() {
 }
 
 #[test]
-fn first_lookup_is_delayed_longer_while_awaited_jobs_finish_on_this_node() {
+fn local_completion_lengthens_the_delay_before_the_next_lookup() {
     let mut outcomes = outcomes();
     let new = |n| Input::AwaitNew { waiter: WaiterId(n), job: id(n) };
     outcomes.handle(at_ms(1), new(1));

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn watching_process_is_notified_once_even_if_the_job_finished_before_it_asked() {
+    fn watcher_is_notified_once_even_if_the_job_has_already_finished() {
         let job = spec(1).id;
         for recorded in [Recorded::Succeeded("1".into()), Recorded::Cancelled] {
             let ended = Input::Ended { job, origin: node("other"), recorded };
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn second_concurrent_caller_polls_the_store_before_asking_to_be_notified() {
+    fn client_polls_before_subscribing_to_the_outcome_of_a_second_job() {
         let (mut it, job) = (Outcomes::without_hints(node("client"), at_ms(0)), spec(2).id);
         it.set_watching(true);
         it.handle(at_ms(0), Input::EndedElsewhere(vec![spec(3).id]));

@@ -80,7 +80,7 @@ fn renewing_a_subscription_detects_lost_messages_restarts_and_silent_nodes() {
 }
 
 #[test]
-fn subscription_starts_late_and_reports_a_gap_if_a_node_never_confirms_it() {
+fn unconfirmed_subscription_starts_with_a_gap_after_a_timeout() {
     let hub = &mut Hub::new(0);
     step(hub, START, Input::Subscribe(topic()));
     step(hub, START, peers(&["b"]));
@@ -89,7 +89,7 @@ fn subscription_starts_late_and_reports_a_gap_if_a_node_never_confirms_it() {
 }
 
 #[test]
-fn peer_with_a_full_window_learns_of_dropped_messages_once_it_catches_up() {
+fn slow_peer_is_notified_of_dropped_messages_after_catching_up() {
     let hub = &mut Hub::new(0);
     step(hub, START, from_b(HubFrame::Subscribe(vec![topic()])));
     let flood = vec![LivePayload(vec![0; MESSAGE_BYTES_MAX]); 40];
@@ -188,7 +188,7 @@ fn client_publishes_through_the_same_node_until_that_node_fails() {
 }
 
 #[test]
-fn slow_read_of_a_watched_actor_neither_delays_nor_undoes_a_newer_change() {
+fn stale_store_read_does_not_overwrite_the_newer_state_of_a_watched_actor() {
     let hub = &mut Hub::new(0);
     let actor = || Subject::Actor(Tenant::default_tenant(), "a/b".into());
     let state = |version: i64| State { version, record: Some(version.to_string().into()) };

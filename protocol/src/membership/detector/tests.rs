@@ -255,7 +255,7 @@ fn suspicions_that_start_together_time_out_over_several_periods() {
 }
 
 #[test]
-fn node_keeps_pinging_a_member_it_accused_until_the_suspicion_ends() {
+fn accuser_sends_extra_pings_to_a_suspect_until_the_suspicion_ends() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
     for now in [100, 150, 200] {
@@ -376,7 +376,7 @@ fn each_round_probes_every_member_once_including_newcomers() {
 }
 
 #[test]
-fn indirect_prober_forwards_a_late_ack_after_sending_its_nack_on_time() {
+fn indirect_prober_still_forwards_an_ack_after_sending_a_nack() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b.clone()]);
     detector.period_at = Some(ms(10_000));
@@ -558,7 +558,7 @@ fn probe_timeout_adapts_to_round_trip_time() {
 }
 
 #[test]
-fn datagram_to_a_suspect_dead_or_departed_member_starts_with_the_record_about_it() {
+fn ack_first_informs_the_peer_that_it_is_considered_suspect_or_gone() {
     let a = member("a", 10);
     for state in [MemberState::Suspect, MemberState::Dead, MemberState::Left] {
         let said = with(&a, 3, state);

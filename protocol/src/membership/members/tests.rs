@@ -143,7 +143,7 @@ fn member_requests_a_higher_generation_when_a_newer_process_uses_its_name() {
 }
 
 #[test]
-fn record_with_the_higher_address_wins_a_generation_tie_in_any_arrival_order() {
+fn higher_address_wins_if_two_member_records_have_the_same_generation() {
     let (low, high) = (process("x", 10, 1), process("x", 20, 1));
     for order in [[&low, &high], [&high, &low]] {
         let mut members = members(&[]);
@@ -210,7 +210,7 @@ fn probe_verdict_applies_only_to_the_incarnation_that_was_probed() {
 }
 
 #[test]
-fn alive_record_with_full_accuser_list_can_still_be_accused() {
+fn live_member_can_be_suspected_even_if_its_accuser_list_is_full() {
     let mut members = members(&[]);
     let accusers = ["b", "c", "d", "e"].map(id).into_iter().collect();
     hear(&mut members, &[Member { accusers, ..member("ghost", 10) }]);
@@ -225,7 +225,7 @@ fn alive_record_with_full_accuser_list_can_still_be_accused() {
 /// A service's DNS name resolves to the addresses of all its nodes, so dialling it again can reach
 /// a different node. The first retry comes soon, and later ones are periodic.
 #[test]
-fn host_name_seed_keeps_being_dialled_after_it_resolved_to_the_node_itself() {
+fn node_keeps_dialling_a_seed_hostname_that_once_resolved_to_itself() {
     let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
     let empty = || GossipResponse::State { members: Vec::new(), highest: None };
     members.handle_response(ms(1), 1, Ok((sender(&process("me", 1, 5)), empty())));
@@ -341,7 +341,7 @@ fn join(known: &Member, newcomer: &Member, answered: Option<&Member>) -> Effect 
 }
 
 #[test]
-fn newcomer_gets_a_used_name_only_if_it_is_newer_and_the_holder_does_not_answer() {
+fn joining_node_can_take_over_a_name_only_from_an_older_unresponsive_node() {
     let refused = Effect::Respond { id: 7, response: GossipResponse::Refused { holder: addr(10) } };
     let too_low = |highest| Effect::Respond {
         id: 7,

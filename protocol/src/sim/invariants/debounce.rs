@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_job_must_be_marked_as_replaced_exactly_when_a_newer_job_is_next_to_run() {
+    fn invariant_detects_a_dead_job_with_a_wrong_replacement_link() {
         assert!(check(&[(Dead, 0, Some(1)), (Dead, 1, Some(2)), (Scheduled, 0, None)]));
         assert!(!check(&[(Dead, 1, None), (Scheduled, 0, None)]), "old arguments can be retried");
         assert!(!check(&[(Dead, 1, Some(1)), (Succeeded, 1, None)]), "replaced too late");

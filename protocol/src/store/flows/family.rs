@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attached_descendant_of_a_cancelled_flow_is_undone_only_if_it_has_compensations() {
+    fn cancelled_flow_undoes_only_attached_descendants_with_compensations() {
         let (job, parent) = (JobId::from_bytes([1; 16]), JobId::from_bytes([2; 16]));
         let child = || Ancestry { parent: Some(parent), is_attached: true, ..Ancestry::default() };
         let cancelled = || Ancestry { is_cancelled: true, ..Ancestry::default() };

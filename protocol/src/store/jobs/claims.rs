@@ -791,7 +791,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_at_a_limit_is_skipped_at_both_the_highest_and_the_lowest_priority() {
+    fn claim_skips_excluded_tenants_at_every_priority() {
         let jobs = [(1, "a", 9, true), (2, "b", 5, false), (3, "c", 0, true), (4, "a", -9, true)];
         let due = Due::new(&jobs);
         let mut rotation = ClaimRotation::default();
@@ -886,7 +886,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_round_ends_even_if_more_new_tenants_arrive_than_a_claim_can_skip() {
+    fn tenant_rotation_completes_despite_a_flood_of_new_tenants() {
         let names: Vec<_> = (0..3 * LATE_TENANTS_MAX).map(|n| format!("m{n:04}")).collect();
         let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
         let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());

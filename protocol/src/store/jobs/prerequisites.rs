@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn prerequisite_whose_unique_key_is_taken_is_replaced_by_the_job_that_holds_the_key() {
+    fn dependency_on_a_duplicate_job_is_redirected_to_the_original_job() {
         let jobs = [
             job(1, &[]),
             job(2, &[(1, true), (9, false)]),

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_refused_for_a_unique_key_conflict_is_also_refused_for_dependants() {
+    fn unique_key_conflict_blocks_the_retry_of_a_job_and_its_dependants() {
         let unique = |job| RetryCandidate { unique: Some("k".into()), ..job };
         let blocked = unique(job(4, &[(0, JobState::Dead, true)]));
         let dependant = job(3, &[(1, JobState::Dead, true)]);

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_expiry_counts_against_its_own_budget_instead_of_costing_an_attempt() {
+    fn lease_expiries_are_counted_separately_from_attempts() {
         let (rule, expiry) = (CrashRule::default(), LeaseEnd::Lapse);
         let held = [started(1, 2, 0), started(2, 2, LEASE_EXPIRY_BUDGET - 1), started(3, 2, 5)];
         let ended = rule.orphan(expiry, 2, &held);

@@ -70,7 +70,7 @@ fn call_to_a_loaded_actor_costs_one_request_from_any_node() {
 }
 
 #[test]
-fn calls_to_a_busy_actor_stop_being_stored_once_an_enqueued_message_is_handled() {
+fn actor_calls_bypass_the_queue_again_once_the_enqueued_message_is_handled() {
     for_seeds(40, |seed| {
         let mut world = quiet_mesh(seed);
         let flood = |world: &mut World, calls: usize| {
@@ -144,7 +144,7 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 }
 
 #[test]
-fn crashing_message_exceeds_its_crash_budget_only_if_it_first_ran_unclaimed() {
+fn poison_message_exceeds_its_crash_budget_by_at_most_one_crash() {
     for_seeds(40, |seed| {
         // The store cannot attribute a crash to a call that was not stored, or to a message that is
         // not the first of its turn. At most one crash goes uncounted, because a retried call
@@ -251,7 +251,7 @@ fn stored_calls_run_before_a_later_timer_even_if_reading_them_is_retried() {
 }
 
 #[test]
-fn repeating_timer_backs_off_while_its_messages_die_in_crashes() {
+fn repeating_timer_backs_off_after_node_crashes_kill_its_messages() {
     let mut world = mesh(1, small());
     let order = JobPlan { max_attempts: 1, ..to(0, 300) };
     world.message(0, Path::Call, order, LedgerOp::Arm { name: 0, ms: 1_000, ticks: 2 });

@@ -172,7 +172,7 @@ fn backlog_with_a_single_routing_key_uses_every_node() {
 }
 
 #[test]
-fn jobs_that_overload_their_key_owner_spill_to_the_next_nodes_on_the_hash_ring() {
+fn overloaded_key_owner_spills_jobs_to_the_next_nodes_on_the_hash_ring() {
     let mut mesh = Mesh::new(8);
     mesh.offer(EnqueueSource::Node, 400, 1.5 / 8.0, |_| "warm".into());
     let (near, wait) = (mesh.share_on_first(3), mesh.longest_wait());

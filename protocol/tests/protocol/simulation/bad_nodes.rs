@@ -253,7 +253,7 @@ fn crash_under_load(world: &mut World, seed: u64) -> HostIx {
 }
 
 #[test]
-fn dead_node_loses_unstarted_jobs_at_once_but_running_jobs_only_at_lease_expiry() {
+fn unstarted_jobs_of_a_dead_node_are_requeued_before_its_lease_expires() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, 4, 4);
         let victim = crash_under_load(&mut world, seed);

@@ -42,7 +42,7 @@ fn every_invariant_holds_for_jobs_that_run_in_chunks() {
 }
 
 #[test]
-fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
+fn invariants_hold_for_chunks_under_per_node_limits() {
     for_seeds(RUNS / 8, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let others = TenantOptions::new().concurrency(rng.u32(1..7)).rate(20, ms(1_000));

@@ -62,7 +62,7 @@ fn debounced_jobs_keep_their_guarantees_under_faults() {
 }
 
 #[test]
-fn steady_stream_of_debounced_jobs_runs_at_each_max_delay_and_after_the_last_job() {
+fn continuously_debounced_job_still_runs_after_each_max_delay() {
     for (max_ms, expected) in [(None, vec![34]), (Some(1_050), vec![10, 21, 32, 34])] {
         let mut world = World::mesh_with_jobs(1, swim(), small(), Faults::none(), 3);
         world.run_for(ms(2_000));

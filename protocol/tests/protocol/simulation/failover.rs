@@ -73,7 +73,7 @@ fn all_jobs_finish_even_if_a_failover_loses_commits_unnoticed() {
 }
 
 #[test]
-fn failovers_leave_jobs_stuck_if_the_audit_of_claims_omits_running_jobs() {
+fn simulator_detects_stuck_jobs_if_the_claim_audit_is_sabotaged() {
     for scenario in [commits_in_doubt, undetected_loss] {
         let strands = |seed| {
             let run = catch_unwind(|| finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns))));

@@ -63,7 +63,7 @@ fn flows_under_faults_succeed_or_are_undone_without_losing_or_repeating_a_signal
 /// The simulator's invariants check the order of the compensations. `settle_store` checks that
 /// nothing deadlocks.
 #[test]
-fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
+fn flow_families_are_compensated_in_order_under_random_faults() {
     let (retries, nested_compensations) = (AtomicU32::new(0), AtomicU32::new(0));
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);

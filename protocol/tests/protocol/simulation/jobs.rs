@@ -65,7 +65,7 @@ fn regression_seeds_pass() {
 }
 
 #[test]
-fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
+fn schedule_tick_runs_once_even_if_every_node_submits_it() {
     for_seeds(20, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);
         // By the wall clocks of the other two nodes, the tick is only due after its job has
@@ -142,7 +142,7 @@ fn cancelled_running_job_never_restarts_after_node_fault() {
 }
 
 #[test]
-fn job_that_crashes_its_node_dies_without_adding_to_the_crash_count_of_other_jobs() {
+fn node_crashes_count_only_against_the_job_that_caused_them() {
     for_seeds(100, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);

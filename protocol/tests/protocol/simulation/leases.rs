@@ -15,7 +15,7 @@ fn mesh(seed: u64) -> World {
 }
 
 #[test]
-fn only_two_nodes_of_an_idle_mesh_scan_leases_often_and_all_audit_claims_rarely() {
+fn only_two_nodes_of_an_idle_mesh_scan_leases_frequently() {
     let mut world = mesh(1);
     world.run_for(12 * TERM);
     let requests = world.take_requests();

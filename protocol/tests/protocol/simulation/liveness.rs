@@ -132,7 +132,7 @@ fn due_jobs_start_in_any_mix_of_limits_queues_and_priorities() {
 }
 
 #[test]
-fn the_invariant_notices_a_store_that_withholds_jobs_or_ignores_other_lanes() {
+fn liveness_invariant_detects_a_store_that_starves_jobs() {
     for (sabotage, broken) in
         [(Sabotage::EmptyClaims, "could start"), (Sabotage::IgnoredRivals, "keep overtaking")]
     {
@@ -198,7 +198,7 @@ fn urgent_job_gets_the_next_permit_even_after_a_long_job_of_its_tenant() {
 }
 
 #[test]
-fn node_that_keeps_its_free_slot_for_other_tenants_leaves_the_permit_to_a_peer() {
+fn peer_gets_the_permit_if_the_only_free_local_slot_is_reserved() {
     for_seeds(10, |seed| {
         for nodes in ["bd", "bb"] {
             let mut world = mesh(seed, nodes, 2);
@@ -238,7 +238,7 @@ fn busy_node_does_not_withhold_permit_from_idle_node() {
 }
 
 #[test]
-fn urgent_jobs_of_a_busy_node_do_not_keep_taking_the_permit_from_an_idle_node() {
+fn idle_node_gets_the_permit_although_a_busy_node_has_urgent_jobs() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::key("k"), Limit::new().concurrency(1));
@@ -255,7 +255,7 @@ fn urgent_jobs_of_a_busy_node_do_not_keep_taking_the_permit_from_an_idle_node() 
 }
 
 #[test]
-fn node_uses_a_permit_that_a_busy_peer_leaves_free_while_also_claiming_other_jobs() {
+fn node_with_a_backlog_still_takes_permits_that_a_busy_peer_cannot_use() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::tenant("acme"), Limit::new().concurrency(5));
@@ -305,7 +305,7 @@ fn job_waiting_behind_a_long_job_is_stolen_even_if_earlier_jobs_were_short() {
 }
 
 #[test]
-fn job_that_cannot_use_a_reserved_slot_is_stolen_even_if_earlier_jobs_were_short() {
+fn job_is_stolen_if_the_only_free_local_slot_is_reserved() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 2);
         // These jobs make the node reserve a slot for their tenant.
@@ -319,7 +319,7 @@ fn job_that_cannot_use_a_reserved_slot_is_stolen_even_if_earlier_jobs_were_short
 }
 
 #[test]
-fn a_job_at_a_per_node_limit_moves_to_a_busier_node_that_can_start_it() {
+fn per_node_limit_lets_even_a_busier_node_take_the_blocked_job() {
     let tenant = |options| {
         let named = [("acme".parse().unwrap(), options)].into();
         Sharing {

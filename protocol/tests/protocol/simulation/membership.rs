@@ -253,7 +253,7 @@ fn one_way_link_failure_causes_no_false_deaths() {
 }
 
 #[test]
-fn round_trips_of_two_thirds_of_a_period_cause_no_suspicion() {
+fn high_network_latency_causes_no_suspicion() {
     let ms = Duration::from_millis;
     for_seeds(4, |seed| {
         let wide = Faults { delay: ms(80)..=ms(160), ..Faults::none() };
@@ -443,7 +443,7 @@ fn a_healed_partition_becomes_one_mesh_again_without_help() {
 }
 
 #[test]
-fn a_mass_restart_leaves_nobody_dead() {
+fn mesh_converges_after_all_nodes_restart() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 16);
         for host in 0..16 {
@@ -527,7 +527,7 @@ fn older_of_two_nodes_with_same_name_stops() {
 }
 
 #[test]
-fn a_seed_that_is_down_is_reported_once_and_joined_when_it_comes_up() {
+fn node_keeps_retrying_an_unreachable_seed_but_reports_it_only_once() {
     for_seeds(8, |seed| {
         let mut world = World::new(seed, fast(), Faults::none());
         world.add("seed", &[]);

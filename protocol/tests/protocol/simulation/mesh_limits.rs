@@ -209,7 +209,7 @@ fn parked_jobs_delay_no_other_job_and_cost_no_claims_or_attempts() {
 }
 
 #[test]
-fn an_unreached_limit_costs_no_throughput_and_few_requests() {
+fn limit_adds_little_overhead_while_it_is_not_reached() {
     let [without, with] = ["other", "k"].map(|pattern| {
         let mut world = mesh(1, pattern.into(), at_once(10_000).rate(10_000, SECOND));
         flood(&mut world, 900, &keyed(50));

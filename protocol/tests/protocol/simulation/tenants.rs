@@ -90,7 +90,7 @@ fn job_of_a_small_tenant_starts_within_one_poll_after_a_slot_becomes_free() {
 }
 
 #[test]
-fn a_single_tenant_causes_no_claim_while_the_deque_has_enough_jobs() {
+fn node_with_one_tenant_does_not_claim_while_its_deque_has_enough_jobs() {
     let mut world = mesh(1, Sharing::default());
     flood(&mut world, OUTSIDE, "big", 10_000, 100);
     world.run_for(ms(1_000));
@@ -200,7 +200,7 @@ fn concurrency_limit_leaves_slot_for_new_tenant() {
 }
 
 #[test]
-fn a_tenant_with_a_concurrency_limit_may_use_all_of_it() {
+fn tenant_can_fill_every_slot_if_its_concurrency_limit_allows() {
     let mut world = mesh(1, with_options([("long", TenantOptions::new().concurrency(8))]));
     waits_of_small_jobs(&mut world, NODE, 1);
     flood(&mut world, NODE, "long", 10_000, 20);
@@ -209,7 +209,7 @@ fn a_tenant_with_a_concurrency_limit_may_use_all_of_it() {
 }
 
 #[test]
-fn new_tenant_waits_at_most_two_rounds_through_many_tenants_with_long_jobs() {
+fn new_tenant_starts_within_two_scheduling_rounds() {
     let mut world = mesh(1, Sharing::default());
     for n in 0..100 {
         flood(&mut world, OUTSIDE, &format!("t{n:03}"), 2_000, 4);

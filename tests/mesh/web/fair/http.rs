@@ -13,7 +13,7 @@ use super::app::{Server, Setup, WITH_TENANTS, pattern};
 use super::client::Client;
 
 #[test]
-fn responses_equal_those_of_a_stock_server() {
+fn fair_server_responds_like_a_plain_actix_web_server() {
     let responses = |setup| {
         let server = Server::start(setup);
         let mut client = server.connect();
@@ -124,7 +124,7 @@ fn forced_shutdown_drops_unfinished_requests() {
 
 /// The server runs on plain tokio here, without an actix `System`.
 #[tokio::test]
-async fn bind_skips_unusable_addresses_and_later_settings_apply() {
+async fn fair_server_binds_the_first_free_address_and_applies_later_options() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [taken.local_addr().unwrap(), ([127, 0, 0, 1], 0).into()];
     let new = || FairServer::new(|| App::new().route("/", web::to(async || "done")));

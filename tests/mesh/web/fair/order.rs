@@ -44,7 +44,7 @@ fn request_overtakes_the_queued_requests_of_another_tenant() {
 }
 
 #[test]
-fn request_on_a_new_connection_overtakes_endless_bodies() {
+fn endless_response_streams_do_not_delay_a_request_of_another_tenant() {
     for setup in WITH_TENANTS {
         let server = Server::start(setup);
         let _flood = flood(|| server.connect().open("loud", "/endless"));
@@ -54,7 +54,7 @@ fn request_on_a_new_connection_overtakes_endless_bodies() {
 }
 
 #[test]
-fn request_overtakes_a_flood_even_on_a_connection_that_the_flooding_tenant_used() {
+fn request_is_not_penalized_for_reusing_a_connection_of_a_flooding_tenant() {
     let server = Server::start(Setup::Fair);
     let mut shared = used_by(&server, "loud");
     let _flood = flood(|| server.connect().open("loud", "/endless"));
@@ -78,7 +78,7 @@ fn request_overtakes_the_futures_that_another_tenant_has_spawned() {
 }
 
 #[test]
-fn websocket_message_is_answered_before_the_sockets_of_a_flooding_tenant_are_read() {
+fn websocket_flood_does_not_delay_a_message_of_another_tenant() {
     let answer = |setup| {
         let server = Server::start(setup);
         *server.state.sockets.lock().unwrap() = Some(Vec::new());

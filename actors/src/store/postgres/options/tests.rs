@@ -143,7 +143,7 @@ fn empty_password_in_a_url_is_treated_as_no_password() {
 }
 
 #[test]
-fn file_names_are_not_taken_for_connection_strings() {
+fn file_names_are_not_mistaken_for_connection_strings() {
     for text in ["postgres://", "dbname=app", "host=/run/postgresql", "host = a user=b"] {
         assert!(is_connection_string(text), "{text}");
     }
@@ -153,7 +153,7 @@ fn file_names_are_not_taken_for_connection_strings() {
 }
 
 #[test]
-fn hosts_are_tried_in_the_order_of_their_latest_outcomes() {
+fn working_hosts_are_tried_before_failed_and_hung_hosts() {
     let options = parse("postgres://a,b,c,d/app");
     let (hosts, shared) = (&options.hosts, options.clone().hosts);
     let order =

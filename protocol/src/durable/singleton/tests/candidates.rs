@@ -79,7 +79,7 @@ fn crash_and_failure_counts_are_reset_once_the_singleton_has_run_long_enough() {
 }
 
 #[test]
-fn draining_node_hands_over_its_singleton_once_stopped_without_counting_a_crash() {
+fn singleton_handover_during_a_drain_does_not_count_as_a_crash() {
     for is_killed in [false, true] {
         let mut world = World::new(1);
         let (n, _) = world.await_start();

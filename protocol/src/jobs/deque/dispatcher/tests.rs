@@ -259,7 +259,7 @@ fn new_job_never_overtakes_a_stored_job_of_the_same_priority() {
 }
 
 #[test]
-fn empty_claim_sent_before_an_insert_does_not_let_new_jobs_overtake_the_stored_job() {
+fn stale_empty_claim_does_not_let_new_jobs_overtake_a_stored_job() {
     let mut it = dispatcher(8);
     let plans = planned(&mut it, 0, &[spec(1)]);
     it.handle(at_ms(4), Input::Nudged(Nudge::now(0)));
@@ -271,7 +271,7 @@ fn empty_claim_sent_before_an_insert_does_not_let_new_jobs_overtake_the_stored_j
 }
 
 #[test]
-fn insert_nudges_each_peer_that_owns_some_of_its_jobs_only_once() {
+fn insert_sends_one_nudge_to_each_peer_that_owns_an_inserted_job() {
     let mut it = dispatcher(3);
     let later = JobSpec { due: Due::At { unix_ms: 9_000 }, ..keyed(7, "d") };
     let jobs = [
@@ -458,7 +458,7 @@ fn offer_can_be_settled_only_once_and_only_by_its_thief() {
 }
 
 #[test]
-fn expired_offer_requeues_only_the_jobs_that_the_victim_takes_back_in_the_store() {
+fn victim_requeues_only_the_jobs_reclaimed_from_an_expired_steal_offer() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 1..7);
     offer(&mut it, at_ms(1), &owner("t"), 9);
@@ -483,7 +483,7 @@ fn expired_offer_requeues_only_the_jobs_that_the_victim_takes_back_in_the_store(
 }
 
 #[test]
-fn failed_retake_of_an_offer_is_retried_unless_the_thief_settles_it_first() {
+fn victim_retries_reclaiming_an_expired_offer_until_the_thief_replies() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), [1, 2]);
     offer(&mut it, at_ms(0), &owner("t"), 9);
@@ -541,7 +541,7 @@ fn closed_dispatcher_neither_runs_nor_offers_jobs() {
 }
 
 #[test]
-fn closed_node_forwards_a_nudge_for_a_job_but_not_a_general_wake_up() {
+fn closed_dispatcher_forwards_only_nudges_that_announce_a_job() {
     let mut it = dispatcher(8);
     it.close();
     it.handle(at_ms(0), Input::Nudged(Nudge::WAKE));
@@ -860,7 +860,7 @@ fn overloaded_tenant_is_rejected_until_its_queue_is_empty() {
 }
 
 #[test]
-fn job_left_in_the_store_prolongs_load_shedding_only_until_it_should_have_started() {
+fn job_left_in_the_store_extends_load_shedding_for_a_limited_time() {
     let options = TenantOptions::new().wait_max(Duration::from_millis(50));
     let mut it = limited(2, 0, options, Limits::default());
     let jobs = [1, 2, 3].map(|n| of(n, "one"));
@@ -885,7 +885,7 @@ fn dispatcher_tracks_a_job_until_it_leaves_the_executor() {
 }
 
 #[test]
-fn jobs_stay_in_the_store_while_one_with_their_tenant_and_handler_blocks_a_thread() {
+fn dispatcher_leaves_jobs_in_the_store_while_a_similar_job_blocks_a_thread() {
     let of = |n, tenant| claimed(of(n, tenant), 1);
     let mut it = new(newest_first(64));
     let jobs = vec![of(1, "loud"), of(2, "quiet")];
@@ -908,7 +908,7 @@ fn starts(plans: &[InsertPlan]) -> Vec<bool> {
 }
 
 #[test]
-fn a_job_that_an_executor_would_take_at_once_is_inserted_as_started() {
+fn job_is_inserted_as_started_if_the_executor_has_a_free_credit() {
     let mut it = dispatcher(8);
     credit(&mut it, at_ms(0), 2);
     let once = Terms { at_most_once: true, ..Terms::default() };
@@ -1002,7 +1002,7 @@ fn short_jobs_raise_the_capacity_and_low_water_mark() {
 }
 
 #[test]
-fn inserts_and_claims_do_not_use_credits_that_were_granted_only_to_fill_a_batch() {
+fn spare_credits_are_not_used_to_start_jobs_in_an_insert_or_claim() {
     let mut it = dispatcher(8);
     set_pace(&mut it, ExecutorPace { spare_credits: 4, ..ExecutorPace::default() });
     credit(&mut it, at_ms(0), 5);

@@ -78,7 +78,7 @@ fn crashed() -> Executor {
 }
 
 #[test]
-fn after_a_timeout_no_suspect_runs_alone_until_the_delayed_jobs_have_finished() {
+fn timeout_disables_exclusive_runs_until_the_delayed_jobs_have_finished() {
     let mut executor = crashed();
     executor.handle(at_ms(1), may_run(0));
     assert_eq!(starts(&mut executor), [0]);

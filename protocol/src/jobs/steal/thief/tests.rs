@@ -174,7 +174,7 @@ fn a_paused_thief_declines_the_offer_for_an_earlier_request() {
 }
 
 #[test]
-fn age_of_a_load_report_includes_the_time_before_and_after_it_arrived() {
+fn load_report_keeps_ageing_after_arrival() {
     let mut it = thief(&["b"]);
     it.load(at_ms(500), &LoadReport { age_ms: 300, ..load("b", 1, 100) });
     assert_eq!(idle(&mut it, 520, 4), [ask("b", 1, 4)]);
@@ -237,7 +237,7 @@ fn next_request_waits_until_the_deque_grants_space_again() {
 }
 
 #[test]
-fn thief_accepts_the_offer_for_an_earlier_request_while_a_transfer_is_in_flight() {
+fn thief_accepts_a_second_offer_while_a_transfer_is_in_flight() {
     let mut it = offered_while_asking();
     it.answered(at_ms(30), &node("c"), 2, offer(2, 8, vec![job(3)]));
     let transfer =
@@ -447,7 +447,7 @@ fn thief_divides_its_deque_space_among_concurrent_requests() {
 }
 
 #[test]
-fn thief_ignores_suspected_peers_small_backlogs_and_reports_of_other_generations() {
+fn thief_steals_only_from_a_live_peer_with_a_large_enough_backlog() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Ok(vec![]));
     effects(&mut it);
@@ -567,7 +567,7 @@ fn empty_offer_suppresses_requests_until_a_newer_load_report() {
 }
 
 #[test]
-fn low_water_mark_holds_enough_jobs_to_last_through_the_slowest_likely_steal() {
+fn low_water_mark_grows_with_steal_latency() {
     let mut it = thief(&["b", "c"]);
     let own = Load { slots: 4, service_us: 20_000, ..Load::default() };
     it.load(at_ms(0), &load("b", 1, 1_000));

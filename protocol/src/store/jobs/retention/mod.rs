@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn each_pruning_round_starts_with_small_batches_and_enlarges_them_if_it_runs_long() {
+    fn pruning_switches_to_large_batches_when_a_round_takes_long() {
         let retention = Retention::indefinite().dead(DAY);
         let mut pruner = Pruner::new(retention, Vec::new(), Instant::ZERO).begins_small(true);
         let took = PRUNE_SMALL_FOR / 3;
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn actor_messages_too_young_for_a_short_retention_are_deleted_later() {
+    fn pruner_revisits_actor_messages_that_were_too_recent_to_delete() {
         let (kept, short) = (Retention::indefinite(), Retention::indefinite().until_delivered());
         for (default, rule, handler) in [(kept, short, "h"), (short, kept, "other")] {
             let rules = rules_of(RuleScope::Handler, "h", rule);

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_woken_per_token_at_a_slow_rate_and_per_batch_of_tokens_at_a_fast_rate() {
+    fn token_bucket_batches_refill_wake_ups_at_high_rates() {
         assert_eq!(spent(per_second(10), 10, 0).refilled_at_ms(0), NOW + 100);
         assert_eq!(spent(per_second(10), 7, 0).refilled_at_ms(3), NOW + 100);
         assert_eq!(spent(per_second(1_000), 1_000, 0).refilled_at_ms(0), NOW + 25);

@@ -179,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn name_gets_the_limit_of_its_exact_rule_or_else_of_the_longest_matching_prefix(
+        fn limit_lookup_prefers_an_exact_match_to_the_longest_prefix(
             patterns in proptest::collection::btree_set("[aéè]{0,3}\\*|[aéè]{1,3}", 0..12),
             name in "[aéè*]{1,4}",
         ) {

@@ -126,9 +126,7 @@ pub(super) async fn reads_of_actors_and_their_messages_stop_at_the_maximum_resul
     assert_eq!((found.actor.messages, listed), (30, Vec::from_iter((11..31).map(id))));
 }
 
-pub(super) async fn actor_details_list_live_timers_the_first_message_and_shelved_field_names(
-    t: Subject,
-) {
+pub(super) async fn actor_details_include_state_and_timers_and_the_next_message(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     populate_actor(&t).await;
     put(&t, [message(5, "a/k"), message(6, "a/k")]).await;
@@ -252,7 +250,7 @@ pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_
     assert_eq!(census(&t).await.unreadable_actors, 0);
 }
 
-pub(super) async fn a_halted_or_failing_singleton_needs_attention_until_it_is_resumed(t: Subject) {
+pub(super) async fn census_reports_a_halted_or_failing_singleton_until_it_is_resumed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (lease, old) = ((a.node.clone(), a.generation), (node("gone"), a.generation));
     let idle = Holder { token: 7, failures: 4, lease: Some(old.clone()), ..Holder::default() };

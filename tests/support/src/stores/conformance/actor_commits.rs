@@ -21,9 +21,7 @@ use super::flow_fixtures::*;
 use crate::stores::turn_requests::*;
 use crate::stores::*;
 
-pub(super) async fn direct_calls_are_stored_in_order_as_jobs_that_ran_on_the_committing_node(
-    t: Subject,
-) {
+pub(super) async fn direct_actor_calls_are_recorded_as_succeeded_jobs(t: Subject) {
     let [b] = register(&t.store, ["b"]).await;
     let mut call = JobSpec { priority: 3, ..queued_in(message(7, "k"), "q") };
     call.terms.trace = TraceContext::parse(PARENT);
@@ -165,9 +163,7 @@ pub(super) async fn refused_turn_does_not_affect_other_turns_in_the_same_request
     assert_eq!(stored(&t).await, [1, 3]);
 }
 
-pub(super) async fn closing_a_turn_reports_more_work_if_it_messaged_itself_or_a_timer_is_due(
-    t: Subject,
-) {
+pub(super) async fn closing_a_turn_reports_pending_messages_and_due_timers(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key, job) in [(1, "k", message(2, "k")), (3, "l", timer(4, "l", 0))] {
         let turn = CloseTurn { jobs: vec![unclaimed(job, "a")], ..calling(n, key) };

@@ -98,9 +98,7 @@ pub(super) async fn opening_a_turn_does_not_claim_a_message_that_cannot_run(t: S
     );
 }
 
-pub(super) async fn opening_a_turn_does_not_start_a_crash_suspect_at_most_once_or_expiring_message(
-    t: Subject,
-) {
+pub(super) async fn turn_only_claims_a_message_that_needs_an_explicit_start(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let mut jobs = [message(1, "suspect"), message(2, "once"), message(3, "expires")];
     jobs[1].terms.at_most_once = true;
@@ -118,9 +116,7 @@ pub(super) async fn opening_a_turn_does_not_start_a_crash_suspect_at_most_once_o
     assert_eq!(next(&t, &a, "suspect").await, "started 1, token 3, attempt 2");
 }
 
-pub(super) async fn turn_includes_further_messages_only_up_to_the_first_that_has_to_wait(
-    t: Subject,
-) {
+pub(super) async fn turn_stops_reading_messages_at_the_first_blocked_message(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     restrict(&t).await;
     let mut jobs = [1, 2, 3, 4, 5, 6, 7, 8].map(|n| message(n, "k"));
@@ -163,9 +159,7 @@ pub(super) async fn compensating_flow_blocks_the_calls_timers_and_messages_of_it
     assert_eq!(next(&t, &a, "k").await, "timer 2, 1 ms late");
 }
 
-pub(super) async fn crash_counts_against_suspected_actor_messages_rather_than_a_suspected_job(
-    t: Subject,
-) {
+pub(super) async fn crash_is_blamed_on_suspect_actor_messages_before_suspect_jobs(t: Subject) {
     let [mut a] = register(&t.store, ["a"]).await;
     let jobs = [message(1, "k"), message(2, "l"), message(3, "m"), message(4, "n")];
     let jobs = jobs.into_iter().chain((5..=8).map(spec)).chain([message(9, "o")]);

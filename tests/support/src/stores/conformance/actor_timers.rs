@@ -131,9 +131,7 @@ pub(super) async fn due_timer_overtakes_a_later_message_that_the_same_node_has_c
     assert_eq!(next(&t, &a, "cancelled").await, "started 32, token 1, attempt 1");
 }
 
-pub(super) async fn timer_cannot_overtake_a_fired_timer_a_retry_or_a_message_that_runs_elsewhere(
-    t: Subject,
-) {
+pub(super) async fn timer_cannot_overtake_a_message_that_has_already_started(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let fronts = [
         (&a, fired(11, "1")),
@@ -228,9 +226,7 @@ pub(super) async fn timer_fired_by_an_older_version_stays_listed_until_its_messa
     assert_eq!(open(&t.store, &a, reading("k")).await.timers, []);
 }
 
-pub(super) async fn timer_is_still_next_to_fire_even_if_newer_timers_push_it_out_of_the_listing(
-    t: Subject,
-) {
+pub(super) async fn earliest_timer_fires_first_even_if_the_timer_listing_is_truncated(t: Subject) {
     let ([a], max) = (register(&t.store, ["a"]).await, LISTED_TIMERS_MAX as u64);
     put(&t, (0..=max).map(|n| timer(n, "k", n))).await;
     let listed = open(&t.store, &a, reading("k")).await.timers;

@@ -39,7 +39,7 @@ async fn claim_needing(
     (claimed.jobs.iter().map(|job| job.spec.id).collect(), claimed.left)
 }
 
-pub(super) async fn job_reserved_for_a_peer_is_claimed_only_after_a_wait_by_a_node_that_needs_work(
+pub(super) async fn idle_node_can_claim_a_reserved_job_only_after_the_reservation_expires(
     t: Subject,
 ) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
@@ -67,7 +67,7 @@ pub(super) async fn jobs_whose_reservation_has_expired_take_turns_with_the_jobs_
     assert_eq!(claim_needing(&t, &a, 0).await.0, [1, 3, 2, 4].map(id));
 }
 
-pub(super) async fn routing_assigns_jobs_to_their_key_owners_and_any_overflow_to_the_requesting_node(
+pub(super) async fn routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the_caller(
     t: Subject,
 ) {
     let [a, b] = register(&t.store, ["a", "b"]).await;

@@ -115,9 +115,7 @@ pub(super) async fn job_not_started_in_time_expires_and_never_runs(t: Subject) {
     assert_eq!(cancel(&t, [6]).await, Cancelled::default());
 }
 
-pub(super) async fn only_jobs_that_never_ran_expire_at_their_wall_clock_or_monotonic_deadline(
-    t: Subject,
-) {
+pub(super) async fn expiry_deadline_applies_only_to_jobs_that_never_ran(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let at_5_ms = Due::At { unix_ms: START_MS + 5 };
     let held = |n| NewJob { claim: true, ..unclaimed(expiring(n, Due::After { ms: 5 }), "a") };

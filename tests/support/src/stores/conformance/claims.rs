@@ -337,9 +337,7 @@ pub(super) async fn tenants_take_turns_in_a_claim_regardless_of_the_affinity_of_
     assert_eq!(ids(&claim_due(&t.store, &a, 6).await), [2, 21, 23, 3, 22, 4].map(id));
 }
 
-pub(super) async fn stream_of_new_tenants_with_ascending_names_does_not_starve_an_earlier_name(
-    t: Subject,
-) {
+pub(super) async fn new_tenants_cannot_starve_a_tenant_whose_name_sorts_first(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let order = |n| of_tenant(n, &format!("order-{n:03}"), "a");
     insert(&t.store, &a, (1..=6).map(order).collect()).await;
@@ -371,9 +369,7 @@ pub(super) async fn claim_reports_how_long_each_job_was_due(t: Subject) {
     assert_eq!(due_for(&claim_due(&t.store, &a, 9).await), [(id(1), ms(1_005))]);
 }
 
-pub(super) async fn polling_for_due_jobs_reports_the_highest_priority_and_the_tenants_that_have_it(
-    t: Subject,
-) {
+pub(super) async fn poll_reports_which_tenants_have_the_most_urgent_due_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let upcoming = async || ask(&t.store, NextDue::of(node("a"))).await.unwrap();
     assert_eq!(upcoming().await, Upcoming::default());

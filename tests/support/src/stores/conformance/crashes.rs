@@ -46,9 +46,7 @@ pub(super) async fn crash_costs_every_started_job_an_attempt(t: Subject) {
     assert_eq!(attempts, [(id(1), 2), (id(2), 2), (id(3), 2), (id(4), 1)]);
 }
 
-pub(super) async fn crash_makes_running_jobs_suspects_but_counts_only_against_a_job_that_ran_alone(
-    t: Subject,
-) {
+pub(super) async fn crash_counts_against_a_job_only_if_the_job_ran_alone(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     let crash = |owner| ask(&t.store, Reap { owner, renewals: 0, ended: true });
     let suspects = async |owner: &Owner| {
@@ -168,9 +166,7 @@ pub(super) async fn lease_expiry_does_not_count_as_a_crash(t: Subject) {
     assert_eq!(row.last_error.as_deref(), Some("interrupted by the expiry of its node's lease"));
 }
 
-pub(super) async fn reason_that_a_node_declares_for_ending_its_lease_overrides_the_observed_reason(
-    t: Subject,
-) {
+pub(super) async fn store_prefers_the_declared_reason_for_the_end_of_a_lease(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;

@@ -81,7 +81,7 @@ pub(super) async fn first_registration_of_a_handler_applies_its_defaults_to_jobs
     assert_one_of_each(&t, &a).await;
 }
 
-pub(super) async fn no_job_of_a_large_backlog_is_claimed_if_it_inherits_a_paused_queue(t: Subject) {
+pub(super) async fn large_backlog_stays_unclaimed_after_inheriting_a_paused_queue(t: Subject) {
     set_paused(&t, "mail", true).await;
     // PostgreSQL needs three batches for this many jobs.
     enqueue(&t, (0..2_100).map(|n| (spec(n), true, true))).await;

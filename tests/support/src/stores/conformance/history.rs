@@ -46,9 +46,7 @@ pub(super) async fn attempt_record_has_the_start_time_and_duration_that_its_node
     assert_eq!(all, expected);
 }
 
-pub(super) async fn listing_for_pruning_keeps_jobs_that_finished_in_the_same_millisecond_together(
-    t: Subject,
-) {
+pub(super) async fn pruning_page_does_not_split_jobs_with_the_same_finish_time(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, (1..=4).map(|n| claim(n, 1)).collect()).await;
@@ -94,9 +92,7 @@ pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subje
     }
 }
 
-pub(super) async fn job_that_pruning_kept_for_a_dependant_is_deleted_once_it_is_no_longer_needed(
-    t: Subject,
-) {
+pub(super) async fn prerequisite_is_pruned_once_no_dependant_needs_it(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (max, last) = (PRUNE_MAX, PRUNE_MAX as u64 + 3);
     insert(&t.store, &a, vec![claimed(2, &a)]).await;

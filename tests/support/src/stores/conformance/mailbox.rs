@@ -51,9 +51,7 @@ pub(super) async fn signal_wakes_its_flow_whether_it_arrives_before_or_after_the
     assert_eq!(pending(&t).await, ["signal a 1", "signal a 2", "signal b 3"]);
 }
 
-pub(super) async fn wait_on_several_signals_consumes_only_the_first_that_arrived_before_its_timeout(
-    t: Subject,
-) {
+pub(super) async fn wait_for_several_signals_consumes_only_the_earliest_one(t: Subject) {
     running(&t).await;
     let both = |name, ms| poll(&t, claim(1, 1), name, &["signal a", "signal b"], Some(ms));
     assert_eq!(both("short", 9).await, Saved::Waiting(Some(9)));
@@ -109,9 +107,7 @@ pub(super) async fn signal_is_refused_if_the_job_is_unknown_or_finished_or_its_m
     assert!(pending(&t).await.is_empty());
 }
 
-pub(super) async fn parent_wakes_after_its_last_child_finishes_without_restarting_deleted_children(
-    t: Subject,
-) {
+pub(super) async fn parent_wakes_after_its_last_child_finishes(t: Subject) {
     let a = running(&t).await;
     let children = || vec![spec(2), serial(3, "s"), serial(4, "s"), expiring(5, at(0))];
     tie(&t, claim(1, 1), "c", ChildKind::Attached, children()).await;
@@ -210,9 +206,7 @@ pub(super) async fn dead_flow_cancels_its_children_only_if_it_has_compensations(
     assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
 }
 
-pub(super) async fn bulk_actions_cannot_time_out_a_wait_or_retry_the_child_of_a_compensated_flow(
-    t: Subject,
-) {
+pub(super) async fn bulk_actions_respect_the_waits_and_compensations_of_a_flow(t: Subject) {
     let a = running(&t).await;
     for (n, how) in [(2, ChildKind::Undo), (3, ChildKind::Attached), (4, ChildKind::Detached)] {
         tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;

@@ -105,9 +105,7 @@ pub(super) async fn concurrency_limit_applies_across_all_nodes_without_delaying_
     }
 }
 
-pub(super) async fn jobs_inserted_together_get_the_permits_of_their_limit_key_by_priority_then_age(
-    t: Subject,
-) {
+pub(super) async fn permits_go_to_inserted_jobs_by_priority_then_age(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "*", Some(at_once(2))).await;
     // Every eighth claim starts from the lowest priority, so run eight rounds to include such a
@@ -370,9 +368,7 @@ pub(super) async fn one_request_can_finish_a_job_and_start_the_next_job_of_its_s
     }
 }
 
-pub(super) async fn insert_claims_no_job_if_all_its_jobs_together_would_use_over_half_of_a_limit(
-    t: Subject,
-) {
+pub(super) async fn insert_claims_no_job_if_the_batch_exceeds_half_of_a_limit(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let gated = Inserted::Gated { token: FencingToken(1), is_started: false };
     for (base, (target, job)) in (0..).step_by(1_000).zip(scopes()) {
@@ -529,9 +525,7 @@ pub(super) async fn queue_at_its_cap_does_not_block_other_queues_that_use_the_sa
     assert_eq!(take_except(&t, &a, ClaimFilter { queues, ..ClaimFilter::default() }).await, [12]);
 }
 
-pub(super) async fn claim_of_jobs_reserved_for_a_peer_skips_past_those_that_a_limit_blocks(
-    t: Subject,
-) {
+pub(super) async fn claim_of_reserved_jobs_skips_jobs_blocked_by_a_limit(t: Subject) {
     let [_, b] = register(&t.store, ["a", "b"]).await;
     let jobs = (1..=3).map(keyed).chain((4..=9).map(spec));
     store(&t, jobs.map(|job| JobSpec { key: Some("document".into()), ..job })).await;

@@ -100,21 +100,21 @@ cases! {
     actor_admin {
         actors_are_listed_if_they_have_a_state_or_a_message,
         reads_of_actors_and_their_messages_stop_at_the_maximum_result_size,
-        actor_details_list_live_timers_the_first_message_and_shelved_field_names,
+        actor_details_include_state_and_timers_and_the_next_message,
         replacing_or_deleting_actor_state_requires_its_current_version,
         deleting_an_actor_deletes_the_message_of_its_fired_timer,
         replacing_actor_state_rejects_a_bad_address_a_missing_format_or_oversized_json,
         unreadable_actor_is_reported_whether_its_message_is_waiting_or_running,
-        a_halted_or_failing_singleton_needs_attention_until_it_is_resumed,
+        census_reports_a_halted_or_failing_singleton_until_it_is_resumed,
     }
     actor_commits {
-        direct_calls_are_stored_in_order_as_jobs_that_ran_on_the_committing_node,
+        direct_actor_calls_are_recorded_as_succeeded_jobs,
         turn_changes_the_actor_state_only_if_it_knows_the_current_version,
         direct_call_is_declined_if_its_queue_is_paused_or_has_a_limit,
         call_that_skipped_reading_the_store_cannot_overtake_a_message_or_timer,
         closing_a_turn_is_atomic_and_idempotent,
         refused_turn_does_not_affect_other_turns_in_the_same_request,
-        closing_a_turn_reports_more_work_if_it_messaged_itself_or_a_timer_is_due,
+        closing_a_turn_reports_pending_messages_and_due_timers,
         committing_a_turn_wakes_dependent_jobs_parent_flows_and_signalled_flows,
         turn_that_signals_a_flow_is_refused_only_if_the_mailbox_was_already_full,
         only_recently_succeeded_actor_messages_are_exempt_from_pruning,
@@ -124,10 +124,10 @@ cases! {
         turns_of_different_tenants_and_actor_keys_are_opened_independently,
         opening_a_turn_claims_the_first_message_once_regardless_of_its_affinity,
         opening_a_turn_does_not_claim_a_message_that_cannot_run,
-        opening_a_turn_does_not_start_a_crash_suspect_at_most_once_or_expiring_message,
-        turn_includes_further_messages_only_up_to_the_first_that_has_to_wait,
+        turn_only_claims_a_message_that_needs_an_explicit_start,
+        turn_stops_reading_messages_at_the_first_blocked_message,
         compensating_flow_blocks_the_calls_timers_and_messages_of_its_serial_key,
-        crash_counts_against_suspected_actor_messages_rather_than_a_suspected_job,
+        crash_is_blamed_on_suspect_actor_messages_before_suspect_jobs,
     }
     actor_timers {
         timers_and_messages_are_ordered_by_due_time_and_then_insertion,
@@ -135,18 +135,18 @@ cases! {
         timer_does_not_fire_again_if_its_previous_message_was_interrupted,
         claimed_timer_that_has_to_wait_is_rescheduled_without_losing_its_position,
         due_timer_overtakes_a_later_message_that_the_same_node_has_claimed,
-        timer_cannot_overtake_a_fired_timer_a_retry_or_a_message_that_runs_elsewhere,
+        timer_cannot_overtake_a_message_that_has_already_started,
         firing_a_timer_whose_message_already_exists_just_deletes_the_timer,
         turn_can_delete_only_the_timers_of_its_own_actor,
         timers_can_be_cancelled_retried_run_early_and_deleted_by_an_operator,
         timer_fired_by_an_older_version_stays_listed_until_its_message_finishes,
-        timer_is_still_next_to_fire_even_if_newer_timers_push_it_out_of_the_listing,
+        earliest_timer_fires_first_even_if_the_timer_listing_is_truncated,
     }
     affinity {
-        job_reserved_for_a_peer_is_claimed_only_after_a_wait_by_a_node_that_needs_work,
+        idle_node_can_claim_a_reserved_job_only_after_the_reservation_expires,
         jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants,
         actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key,
-        routing_assigns_jobs_to_their_key_owners_and_any_overflow_to_the_requesting_node,
+        routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the_caller,
     }
     claims {
         jobs_are_claimed_in_order_of_priority_and_then_affinity,
@@ -161,9 +161,9 @@ cases! {
         claim_skips_tenants_and_handlers_at_a_limit,
         claim_serves_tenants_by_weight,
         tenants_take_turns_in_a_claim_regardless_of_the_affinity_of_their_jobs,
-        stream_of_new_tenants_with_ascending_names_does_not_starve_an_earlier_name,
+        new_tenants_cannot_starve_a_tenant_whose_name_sorts_first,
         claim_reports_how_long_each_job_was_due,
-        polling_for_due_jobs_reports_the_highest_priority_and_the_tenants_that_have_it,
+        poll_reports_which_tenants_have_the_most_urgent_due_jobs,
         claim_takes_only_jobs_of_registered_handlers,
         unserved_jobs_are_counted_using_the_stored_handler_sets,
     }
@@ -205,7 +205,7 @@ cases! {
     periodic {
         schedule_is_written_only_if_it_still_has_the_expected_version,
         schedule_write_changes_nothing_if_the_unique_key_of_its_job_is_taken,
-        read_returns_only_the_requested_schedules_unless_any_schedule_was_edited,
+        schedule_read_returns_all_schedules_only_after_an_edit,
         only_one_of_several_concurrent_writes_to_a_schedule_inserts_its_jobs,
     }
     cancellation {
@@ -213,7 +213,7 @@ cases! {
         every_lease_renewal_reports_the_running_jobs_that_were_cancelled,
         cancelled_running_job_is_never_requeued,
         job_not_started_in_time_expires_and_never_runs,
-        only_jobs_that_never_ran_expire_at_their_wall_clock_or_monotonic_deadline,
+        expiry_deadline_applies_only_to_jobs_that_never_ran,
         job_that_has_run_is_retried_past_its_expiry,
     }
     serial {
@@ -247,7 +247,7 @@ cases! {
         all_dependants_are_unblocked_even_if_that_takes_several_transactions,
         failed_prerequisite_cancels_dependants_transitively,
         insert_immediately_resolves_prerequisites_that_are_finished_or_unknown,
-        job_waits_for_a_stored_prerequisite_even_if_the_same_insert_repeats_it_later,
+        dependant_waits_for_a_prerequisite_that_is_reinserted_as_a_duplicate,
         dependant_does_not_wait_again_for_a_finished_prerequisite_that_is_retried,
         prerequisites_stay_readable_in_order_until_their_dependant_has_finished,
     }
@@ -262,14 +262,14 @@ cases! {
     mailbox {
         signals_sent_before_the_flow_waits_are_delivered_in_order_without_duplicates,
         signal_wakes_its_flow_whether_it_arrives_before_or_after_the_flow_suspends,
-        wait_on_several_signals_consumes_only_the_first_that_arrived_before_its_timeout,
+        wait_for_several_signals_consumes_only_the_earliest_one,
         signal_is_refused_if_the_job_is_unknown_or_finished_or_its_mailbox_is_full,
-        parent_wakes_after_its_last_child_finishes_without_restarting_deleted_children,
+        parent_wakes_after_its_last_child_finishes,
         cancelling_a_parent_cancels_its_attached_descendants,
         compensations_run_in_reverse_after_the_children_have_stopped,
         compensations_wait_for_running_descendants_at_any_depth,
         dead_flow_cancels_its_children_only_if_it_has_compensations,
-        bulk_actions_cannot_time_out_a_wait_or_retry_the_child_of_a_compensated_flow,
+        bulk_actions_respect_the_waits_and_compensations_of_a_flow,
         cancelled_parent_cancels_its_children_even_if_its_attempt_then_fails,
         a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key,
         undelivered_signal_can_be_sent_again,
@@ -280,42 +280,42 @@ cases! {
     }
     resume {
         saving_a_step_also_claims_its_child_jobs_unless_they_have_to_wait,
-        wait_that_the_latest_attempt_did_not_poll_again_still_wakes_its_flow_once,
+        wait_from_an_earlier_attempt_still_wakes_the_flow_once,
         incremental_reads_reconstruct_the_whole_flow,
-        arrivals_and_deadlines_of_a_flow_are_listed_in_order_with_wall_clock_times,
+        flow_events_are_listed_in_order_with_wall_clock_times,
     }
     runs {
         continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps,
-        continued_flow_detects_duplicates_of_only_its_most_recently_received_signals,
+        continued_flow_deduplicates_only_recent_signals,
         cancelled_flow_can_store_a_last_step_but_cannot_receive_signals_or_continue,
         rewinding_a_flow_restores_the_signals_that_its_discarded_waits_had_consumed,
-        rewinding_a_step_that_deleted_a_wait_restores_its_signal_unless_the_flow_continued,
+        rewind_restores_the_signal_of_a_deleted_wait_unless_the_flow_has_continued,
         rewinding_discards_later_children_and_keeps_compensations,
         rewinding_cancels_the_descendants_of_deleted_children,
         rewinding_is_refused_until_a_discarded_child_is_compensated,
-        rewind_changes_nothing_if_refused_and_revokes_the_claim_on_the_flow_if_accepted,
-        running_a_flow_early_ends_its_next_sleeps_but_resuming_a_halted_flow_ends_none,
+        rewind_changes_the_flow_only_if_all_preconditions_hold,
+        running_a_flow_early_ends_only_its_earliest_sleeps,
         running_a_flow_early_ends_its_current_sleep_despite_an_earlier_abandoned_sleep,
     }
     unwinding {
         unwinding_reaches_the_descendants_of_finished_deleted_and_pruned_children,
-        unwinding_skips_detached_children_and_jobs_that_reuse_the_row_of_a_deleted_child,
+        unwinding_skips_detached_children_and_unrelated_jobs,
         child_can_be_retried_if_its_cancelled_parent_had_no_compensations,
         compensations_of_a_flow_run_after_the_compensations_of_its_descendants,
         all_compensations_of_a_flow_finish_before_the_next_job_of_its_serial_key,
-        cancelling_one_compensation_keeps_the_others_in_order_and_the_serial_key_held,
+        remaining_compensations_run_in_order_after_one_is_cancelled,
         two_flows_do_not_deadlock_if_each_compensates_under_the_serial_key_of_the_other,
-        compensation_under_another_serial_key_overtakes_only_jobs_that_are_blocked,
+        compensation_overtakes_only_blocked_jobs_of_another_serial_key,
         child_of_a_compensation_can_run_under_the_serial_key_that_its_flow_holds,
         retried_descendant_of_a_compensation_can_run_under_the_held_serial_key,
-        flow_holds_its_serial_key_for_a_child_that_fails_before_or_after_the_flow_ends,
-        flow_holds_its_serial_key_to_compensate_a_child_that_fails_in_the_same_request,
-        flow_holds_its_serial_key_until_its_children_are_compensated_unless_it_succeeds,
+        flow_holds_its_serial_key_until_a_failed_child_is_compensated,
+        serial_key_stays_held_if_a_flow_and_its_child_fail_together,
+        unsuccessful_flow_holds_its_serial_key_until_its_children_are_compensated,
     }
     history {
         attempt_record_has_the_start_time_and_duration_that_its_node_measured,
-        listing_for_pruning_keeps_jobs_that_finished_in_the_same_millisecond_together,
-        job_that_pruning_kept_for_a_dependant_is_deleted_once_it_is_no_longer_needed,
+        pruning_page_does_not_split_jobs_with_the_same_finish_time,
+        prerequisite_is_pruned_once_no_dependant_needs_it,
         concurrent_additions_to_the_history_each_count_once,
     }
     serial_chunks {
@@ -339,7 +339,7 @@ cases! {
         search_text_is_literal_and_ignores_case,
         paging_through_a_search_returns_every_match_exactly_once,
         search_scans_only_the_requested_status_within_its_row_and_byte_limits,
-        options_of_a_job_list_its_remaining_prerequisites_in_their_original_order,
+        job_options_list_remaining_prerequisites_in_their_original_order,
         dead_jobs_are_grouped_by_handler_and_by_error_text_with_ids_masked,
     }
     bulk {
@@ -362,7 +362,7 @@ cases! {
     }
     mesh_limits {
         concurrency_limit_applies_across_all_nodes_without_delaying_unrelated_jobs,
-        jobs_inserted_together_get_the_permits_of_their_limit_key_by_priority_then_age,
+        permits_go_to_inserted_jobs_by_priority_then_age,
         limit_key_gets_the_limit_of_the_most_specific_pattern_that_matches_it,
         a_default_limit_never_replaces_one_set_at_run_time,
         permit_is_freed_whenever_its_job_is_no_longer_claimed_or_running,
@@ -377,25 +377,25 @@ cases! {
         one_request_can_finish_a_job_and_start_the_next_job_of_its_serial_key,
         jobs_waiting_for_a_limit_stay_in_order_and_can_expire_or_be_cancelled,
         insert_claims_a_limited_job_only_if_half_of_the_limit_remains_free,
-        insert_claims_no_job_if_all_its_jobs_together_would_use_over_half_of_a_limit,
+        insert_claims_no_job_if_the_batch_exceeds_half_of_a_limit,
         jobs_in_a_paused_queue_do_not_block_other_jobs_with_the_same_limit_key,
         tenants_share_a_limit_round_robin,
         every_tenant_gets_its_permit_even_if_many_limit_keys_also_apply,
         many_queues_at_their_limits_delay_no_other_queue,
         queue_at_its_cap_does_not_block_other_queues_that_use_the_same_limit_key,
-        claim_of_jobs_reserved_for_a_peer_skips_past_those_that_a_limit_blocks,
+        claim_of_reserved_jobs_skips_jobs_blocked_by_a_limit,
     }
     queues {
         no_job_of_a_paused_queue_is_claimed_or_started,
         due_backlog_in_other_lanes_does_not_delay_a_job,
         queue_is_reported_as_used_once_it_has_had_a_job,
         jobs_that_name_no_queue_are_in_the_default_one,
-        unique_keys_filters_and_registrations_apply_to_all_queues_of_a_handler,
+        handler_operations_cover_jobs_in_every_queue,
     }
     defaults {
         job_inherits_unset_options_from_its_handler,
         first_registration_of_a_handler_applies_its_defaults_to_jobs_enqueued_earlier,
-        no_job_of_a_large_backlog_is_claimed_if_it_inherits_a_paused_queue,
+        large_backlog_stays_unclaimed_after_inheriting_a_paused_queue,
         handler_defaults_come_from_the_live_node_that_registered_last,
     }
     census {
@@ -410,7 +410,7 @@ cases! {
         only_one_node_at_a_time_can_claim_the_right_to_take_the_census,
     }
     retention {
-        retention_settings_of_every_node_apply_until_some_time_after_it_has_left,
+        retention_settings_of_a_departed_node_expire_after_a_grace_period,
         manual_pruning_skips_jobs_that_a_retention_rule_keeps_forever,
         record_of_a_departed_node_is_deleted_once_no_job_refers_to_it,
     }
@@ -435,11 +435,11 @@ cases! {
         crash_costs_every_started_job_an_attempt,
         claim_can_exclude_crash_suspects,
         claim_does_not_start_a_job_that_has_to_wait_for_a_batch_to_fill,
-        crash_makes_running_jobs_suspects_but_counts_only_against_a_job_that_ran_alone,
+        crash_counts_against_a_job_only_if_the_job_ran_alone,
         job_never_starts_more_than_max_attempts_times,
         at_most_once_job_is_dead_after_any_interruption,
         lease_expiry_does_not_count_as_a_crash,
-        reason_that_a_node_declares_for_ending_its_lease_overrides_the_observed_reason,
+        store_prefers_the_declared_reason_for_the_end_of_a_lease,
         attempt_aborted_through_no_fault_of_the_job_is_not_counted,
     }
 }

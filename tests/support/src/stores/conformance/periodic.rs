@@ -46,9 +46,7 @@ pub(super) async fn schedule_is_written_only_if_it_still_has_the_expected_versio
     assert_eq!(read(&t, Some(-3), &[]).await, (9, vec![]));
 }
 
-pub(super) async fn read_returns_only_the_requested_schedules_unless_any_schedule_was_edited(
-    t: Subject,
-) {
+pub(super) async fn schedule_read_returns_all_schedules_only_after_an_edit(t: Subject) {
     for request in [swap("k", None, 1), swap("meshwork 'x'", None, 2), tick(1, 3, 1)] {
         assert_eq!(ask(&t.store, request).await, Ok(Swapped::Yes));
     }

@@ -164,7 +164,7 @@ pub(super) async fn insert_immediately_resolves_prerequisites_that_are_finished_
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(9), 1, 1)]);
 }
 
-pub(super) async fn job_waits_for_a_stored_prerequisite_even_if_the_same_insert_repeats_it_later(
+pub(super) async fn dependant_waits_for_a_prerequisite_that_is_reinserted_as_a_duplicate(
     t: Subject,
 ) {
     let [a] = register(&t.store, ["a"]).await;

@@ -105,9 +105,7 @@ pub(super) async fn jobs_that_name_no_queue_are_in_the_default_one(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
 }
 
-pub(super) async fn unique_keys_filters_and_registrations_apply_to_all_queues_of_a_handler(
-    t: Subject,
-) {
+pub(super) async fn handler_operations_cover_jobs_in_every_queue(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let mut first = in_queue(1, "x");
     first.terms.unique = Some("k".into());

@@ -62,9 +62,7 @@ pub(super) async fn saving_a_step_also_claims_its_child_jobs_unless_they_have_to
     assert!(renew(&t.store, &a).await.unwrap().contains(&claim(5, 1)));
 }
 
-pub(super) async fn wait_that_the_latest_attempt_did_not_poll_again_still_wakes_its_flow_once(
-    t: Subject,
-) {
+pub(super) async fn wait_from_an_earlier_attempt_still_wakes_the_flow_once(t: Subject) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2), spec(3)]).await;
     run(&t, &a).await;
@@ -144,9 +142,7 @@ pub(super) async fn incremental_reads_reconstruct_the_whole_flow(t: Subject) {
     }
 }
 
-pub(super) async fn arrivals_and_deadlines_of_a_flow_are_listed_in_order_with_wall_clock_times(
-    t: Subject,
-) {
+pub(super) async fn flow_events_are_listed_in_order_with_wall_clock_times(t: Subject) {
     let sources = ["signal a", "signal b", "children done", "children open", "children none"];
     let read = ReadEvents {
         job: id(1),

@@ -17,9 +17,7 @@ use crate::stores::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-pub(super) async fn retention_settings_of_every_node_apply_until_some_time_after_it_has_left(
-    t: Subject,
-) {
+pub(super) async fn retention_settings_of_a_departed_node_expire_after_a_grace_period(t: Subject) {
     let [_, b, _] = register(&t.store, ["a", "b", "c"]).await;
     let declare = async |(name, age): (&str, Option<Duration>)| {
         let settings = NodeRetention::new([("dead".into(), age)].into(), &[]);

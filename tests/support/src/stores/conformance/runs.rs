@@ -69,9 +69,7 @@ pub(super) async fn continuing_a_flow_keeps_its_serial_key_and_signals_but_disca
     assert_eq!(state(&t.store, 3).await, JobState::Scheduled);
 }
 
-pub(super) async fn continued_flow_detects_duplicates_of_only_its_most_recently_received_signals(
-    t: Subject,
-) {
+pub(super) async fn continued_flow_deduplicates_only_recent_signals(t: Subject) {
     running(&t).await;
     let numbers: Vec<u64> = (0..=UNREAD_SIGNALS_MAX as u64).collect();
     for numbers in [&numbers[..1], &numbers[1..]] {
@@ -138,7 +136,7 @@ pub(super) async fn rewinding_a_flow_restores_the_signals_that_its_discarded_wai
     }
 }
 
-pub(super) async fn rewinding_a_step_that_deleted_a_wait_restores_its_signal_unless_the_flow_continued(
+pub(super) async fn rewind_restores_the_signal_of_a_deleted_wait_unless_the_flow_has_continued(
     t: Subject,
 ) {
     let a = running(&t).await;
@@ -197,9 +195,7 @@ pub(super) async fn rewinding_discards_later_children_and_keeps_compensations(t:
     assert_eq!(state(&t.store, 4).await, JobState::Scheduled);
 }
 
-pub(super) async fn rewind_changes_nothing_if_refused_and_revokes_the_claim_on_the_flow_if_accepted(
-    t: Subject,
-) {
+pub(super) async fn rewind_changes_the_flow_only_if_all_preconditions_hold(t: Subject) {
     let a = begin(&t, [unique(1, "k"), spec(2), spec(3), spec(4)]).await;
     for n in 1..5 {
         ask(&t.store, step(claim(n, 1), "s")).await.unwrap();
@@ -234,9 +230,7 @@ pub(super) async fn rewind_changes_nothing_if_refused_and_revokes_the_claim_on_t
     assert_eq!((brief(&claimed), claimed[0].has_steps), (vec![(id(4), 4, 1)], true));
 }
 
-pub(super) async fn running_a_flow_early_ends_its_next_sleeps_but_resuming_a_halted_flow_ends_none(
-    t: Subject,
-) {
+pub(super) async fn running_a_flow_early_ends_only_its_earliest_sleeps(t: Subject) {
     let a = running(&t).await;
     for (name, ms) in [("over", 0), ("late", 900), ("next", 50), ("also", 50)] {
         ask(&t.store, SaveStep::new(claim(1, 1), name, StepValue::SleepMs(ms))).await.unwrap();

@@ -344,9 +344,7 @@ pub(super) async fn dead_jobs_are_grouped_by_handler_and_by_error_text_with_ids_
     finds(&t, &query(|it| it.error = Some(found.groups[0].search.clone())), &[1, 3]).await;
 }
 
-pub(super) async fn options_of_a_job_list_its_remaining_prerequisites_in_their_original_order(
-    t: Subject,
-) {
+pub(super) async fn job_options_list_remaining_prerequisites_in_their_original_order(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let last = LISTED_PREREQUISITES_MAX as u64 + 1;
     let job = after(last, &Vec::from_iter((0..last).rev().map(|n| (n, n % 2 == 0))));

@@ -46,9 +46,7 @@ pub(super) async fn unwinding_reaches_the_descendants_of_finished_deleted_and_pr
     }
 }
 
-pub(super) async fn unwinding_skips_detached_children_and_jobs_that_reuse_the_row_of_a_deleted_child(
-    t: Subject,
-) {
+pub(super) async fn unwinding_skips_detached_children_and_unrelated_jobs(t: Subject) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
     tie(&t, claim(1, 1), "d", ChildKind::Detached, vec![spec(2)]).await;
@@ -119,9 +117,7 @@ pub(super) async fn all_compensations_of_a_flow_finish_before_the_next_job_of_it
     run_in_order(&t, &a, &[11, 12, 13, 14, 2]).await;
 }
 
-pub(super) async fn cancelling_one_compensation_keeps_the_others_in_order_and_the_serial_key_held(
-    t: Subject,
-) {
+pub(super) async fn remaining_compensations_run_in_order_after_one_is_cancelled(t: Subject) {
     let a = begin(&t, [serial(1, "s")]).await;
     for n in [14, 13, 12, 11] {
         tie(&t, claim(1, 1), &n.to_string(), ChildKind::Undo, vec![spec(n)]).await;
@@ -154,9 +150,7 @@ pub(super) async fn two_flows_do_not_deadlock_if_each_compensates_under_the_seri
     assert_eq!(run(&t, &a).await, [id(3), id(4)]);
 }
 
-pub(super) async fn compensation_under_another_serial_key_overtakes_only_jobs_that_are_blocked(
-    t: Subject,
-) {
+pub(super) async fn compensation_overtakes_only_blocked_jobs_of_another_serial_key(t: Subject) {
     let mut blocked = after(5, &[(2, true)]);
     blocked.terms.serial = Some("y".into());
     let a =
@@ -181,7 +175,7 @@ pub(super) async fn child_of_a_compensation_can_run_under_the_serial_key_that_it
     run_in_order(&t, &a, &[2]).await;
 }
 
-pub(super) async fn flow_holds_its_serial_key_until_its_children_are_compensated_unless_it_succeeds(
+pub(super) async fn unsuccessful_flow_holds_its_serial_key_until_its_children_are_compensated(
     t: Subject,
 ) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
@@ -198,9 +192,7 @@ pub(super) async fn flow_holds_its_serial_key_until_its_children_are_compensated
     run_in_order(&t, &a, &[14, 3]).await;
 }
 
-pub(super) async fn flow_holds_its_serial_key_for_a_child_that_fails_before_or_after_the_flow_ends(
-    t: Subject,
-) {
+pub(super) async fn flow_holds_its_serial_key_until_a_failed_child_is_compensated(t: Subject) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(4)]).await;
     run(&t, &a).await;
@@ -236,9 +228,7 @@ pub(super) async fn retried_descendant_of_a_compensation_can_run_under_the_held_
     assert_eq!(run(&t, &a).await, [id(12), id(13)]);
 }
 
-pub(super) async fn flow_holds_its_serial_key_to_compensate_a_child_that_fails_in_the_same_request(
-    t: Subject,
-) {
+pub(super) async fn serial_key_stays_held_if_a_flow_and_its_child_fail_together(t: Subject) {
     let a = begin(&t, [1, 2].map(|n| serial(n, "s"))).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(3)]).await;
     run(&t, &a).await;

@@ -169,7 +169,7 @@ fn oldest_chunk_starts_early_when_the_buffer_is_full() {
 }
 
 #[test]
-fn chunks_start_early_if_together_they_reach_the_concurrency_limit_of_their_tenant() {
+fn chunks_start_early_when_their_tenant_reaches_its_concurrency_limit() {
     let rule = ChunkRule { max_jobs: 3, max_wait: Duration::from_secs(9) };
     let it = batching(4, 0, tenants(TenantOptions::new().concurrency(2)));
     let mut it = it.with_chunks(["digest", "plain"].map(|name| (handler(name), rule)).into());
@@ -184,7 +184,7 @@ fn chunk_starts_without_waiting_if_one_of_its_jobs_can_expire() {
 }
 
 #[test]
-fn chunk_that_waits_too_long_for_a_slot_releases_its_jobs_that_hold_permits() {
+fn chunk_releases_jobs_with_permits_after_waiting_too_long_for_a_slot() {
     for (permit, wait_ms, ms) in [(Permit::Scarce, 100, 350), (Permit::Spare, 9_000, 2_000)] {
         let mut it = batching(1, wait_ms, Sharing::default());
         assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");

@@ -122,7 +122,7 @@ fn claim_size_follows_the_number_of_live_members() {
 }
 
 #[test]
-fn claims_are_sized_by_throughput_for_as_long_as_they_come_back_full() {
+fn claim_size_follows_throughput_while_the_store_has_a_backlog() {
     let mut it = drained();
     know_peers(&mut it, 15);
     let pace = ExecutorPace { claim: 20, ..it.pace };

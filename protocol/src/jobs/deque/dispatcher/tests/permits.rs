@@ -80,7 +80,7 @@ fn completions_do_not_wait_for_a_claim_during_a_shutdown() {
 }
 
 #[test]
-fn node_stops_leaving_a_permit_to_a_peer_that_does_not_use_it_despite_nudges() {
+fn node_stops_yielding_a_permit_to_an_unresponsive_peer() {
     let (mut it, mut now) = (claiming(4), at_ms(0));
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for check in 1..=RIVAL_CHECKS {
@@ -98,7 +98,7 @@ fn node_stops_leaving_a_permit_to_a_peer_that_does_not_use_it_despite_nudges() {
 }
 
 #[test]
-fn node_stops_yielding_a_permit_only_after_repeatedly_yielding_it_to_the_same_job() {
+fn node_keeps_yielding_permits_while_the_competing_lane_makes_progress() {
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for is_same_job in [true, false] {
         let (mut it, mut now, mut overtaken) = (claiming(4), at_ms(0), None);

@@ -159,7 +159,7 @@ fn node_that_finds_a_backlog_wakes_its_peers_at_once_and_then_once_per_interval(
 }
 
 #[test]
-fn small_full_claim_wakes_the_peers_only_if_the_next_claim_is_full_too() {
+fn node_wakes_its_peers_only_if_the_backlog_fills_two_small_claims() {
     for (stored, wakes) in [(7, vec![]), (8, vec![1_000, 1_000])] {
         let mut node = Node::new(0);
         node.credit(8);
@@ -185,7 +185,7 @@ fn node_that_was_woken_by_a_peer_does_not_wake_other_peers() {
 }
 
 #[test]
-fn throttling_delays_the_wake_ups_that_a_full_node_sends_but_does_not_drop_them() {
+fn throttled_wake_ups_are_delayed_instead_of_dropped() {
     let mut node = Node::new(1);
     node.fill();
     for _ in 0..3 {
@@ -198,7 +198,7 @@ fn throttling_delays_the_wake_ups_that_a_full_node_sends_but_does_not_drop_them(
 }
 
 #[test]
-fn polling_node_wakes_its_peers_if_it_is_full_or_skips_some_jobs() {
+fn polling_node_wakes_its_peers_when_unable_to_claim_every_job() {
     let mut full = Node::new(0);
     full.fill();
     full.stored = 1;
@@ -231,7 +231,7 @@ fn member_stops_fast_polling_when_an_announcement_picks_another_member() {
 }
 
 #[test]
-fn full_member_that_is_picked_for_fast_polling_keeps_waking_its_peers_instead() {
+fn node_with_a_full_deque_wakes_its_peers_after_an_announcement() {
     let mut node = Node::new(1);
     node.fill();
     node.announce(None, 1);

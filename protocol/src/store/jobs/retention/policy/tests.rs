@@ -45,7 +45,7 @@ fn node_whose_settings_omit_a_retention_rule_leaves_the_stored_rule_unchanged() 
 }
 
 #[test]
-fn the_longer_period_wins_until_its_node_has_been_gone_for_a_while() {
+fn longer_retention_period_applies_until_its_declaring_node_is_long_gone() {
     for (selector, long) in [("dead", None), ("dead", YEAR), (AUDIT, None), (AUDIT, YEAR)] {
         for order in [[("a", long), ("b", HOUR)], [("b", HOUR), ("a", long)]] {
             let mut policy = Policy::default();
@@ -99,7 +99,7 @@ fn stored_retention_policy_is_bounded_in_size_and_rejected_if_damaged() {
 }
 
 #[test]
-fn period_omitted_from_queue_settings_gets_the_default_only_if_no_period_is_stored() {
+fn default_queue_retention_does_not_override_a_stored_period() {
     let default = Retention::new().dead;
     let mut assigned = Retention::new();
     assigned.dead = YEAR;
