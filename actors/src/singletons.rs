@@ -135,7 +135,7 @@ impl Carrier for SingletonRouter {
                 }));
             }
             Effect::Send(to, id, request) => {
-                self.send(to, SingletonPayload::Request(id, request), ctx)
+                self.send(to, SingletonPayload::Request(id, request), ctx);
             }
             // The caller may have stopped waiting.
             Effect::Answer(caller, result) => drop(caller.send(result)),

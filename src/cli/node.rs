@@ -124,7 +124,7 @@ async fn run_node(
     let serve = async {
         match socket {
             Some(socket) => {
-                socket::serve(socket, ControlService::new(mesh.clone(), Some(reload))).await
+                socket::serve(socket, ControlService::new(mesh.clone(), Some(reload))).await;
             }
             None => std::future::pending().await,
         }

@@ -435,7 +435,7 @@ impl DemoRun {
                 self.nodes[node].arranging.take_if(|last| *last == re);
             }
             ControlResponse::Read { reading, members, .. } => {
-                self.show_reading(node, *reading, members)
+                self.show_reading(node, *reading, members);
             }
             ControlResponse::Watching { .. } | ControlResponse::Reloaded { .. } => {}
             ControlResponse::Status { status, .. } => self.nodes[node].status = Some(status),

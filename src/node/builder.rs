@@ -282,7 +282,7 @@ mod tests {
     use super::*;
     use crate::node::config::store::StoreKind;
     use crate::wiring::placement::Placement;
-    use crate::{Await, Enqueue, JobContext, JobError, Recorded};
+    use crate::{Await, Enqueue, Job, JobContext, JobError, Recorded};
     #[cfg(feature = "sqlite")]
     use meshwork_actors::store::sqlite::Durability;
 

@@ -69,10 +69,10 @@ const FIRST_VICTIM_TAG: u64 = 1_000;
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("passes_survive_a_kill_at_any_instruction_of_submitting_a_pass", || run(&SUBMIT)),
     ("passes_survive_a_kill_at_any_instruction_of_submitting_to_a_sleeping_worker", || {
-        run(&SUBMIT_LONG)
+        run(&SUBMIT_LONG);
     }),
     ("passes_survive_a_kill_at_any_instruction_of_submitting_several_passes", || {
-        run(&SUBMIT_TOGETHER)
+        run(&SUBMIT_TOGETHER);
     }),
     ("passes_survive_a_kill_at_any_instruction_of_cancelling_a_pass", || run(&CANCEL)),
     ("passes_survive_a_kill_at_any_instruction_of_running_a_pass", || run(&COMPLETE)),

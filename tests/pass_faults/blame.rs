@@ -26,7 +26,7 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
         assert_eq!(ends, three_and((0, PassOutcome::Interrupted), (0, PassOutcome::TimedOut)));
     }),
     ("blame::only_the_job_that_crashes_the_worker_process_fails", || {
-        jobs("abort", "the worker process died")
+        jobs("abort", "the worker process died");
     }),
     ("blame::only_the_job_that_exceeds_its_timeout_fails", || jobs("hang", "50ms")),
     ("blame::a_retry_can_wait_for_a_pass_that_its_own_process_submitted", || nested(false)),

@@ -18,7 +18,7 @@ use crate::pool::{Pool, outwait};
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("retention::replies_with_a_long_retention_are_kept_while_those_of_other_clients_expire", kept),
     ("retention::a_restarted_client_has_its_whole_retention_time_to_collect_old_replies", || {
-        returns("3600", Duration::ZERO)
+        returns("3600", Duration::ZERO);
     }),
     (
         "retention::the_time_to_collect_an_inherited_reply_starts_when_the_client_first_sees_it",

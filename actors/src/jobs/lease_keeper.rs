@@ -344,7 +344,7 @@ impl Carrier for LeaseKeeper {
                 });
             }
             Effect::ListLeases => {
-                Self::forward_reply(ctx, store.leases.call(Leases), Input::Leases)
+                Self::forward_reply(ctx, store.leases.call(Leases), Input::Leases);
             }
             Effect::Reap { owner, renewals } => {
                 // Report a crash only if the process is known to have exited. It may just be

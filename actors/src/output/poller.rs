@@ -145,7 +145,7 @@ impl PollerTask {
                     jobs.insert(job);
                 }
                 PollerCommand::Read(request, caller) => {
-                    reads.entry(request).or_default().push(caller)
+                    reads.entry(request).or_default().push(caller);
                 }
             }
         }

@@ -377,7 +377,7 @@ impl Host {
                 jobs.into_iter().for_each(|job| self.claimed(job));
             }
             Response::NextDue(Ok(upcoming)) => {
-                self.intake.handle_next_due(now, &upcoming, &self.mesh)
+                self.intake.handle_next_due(now, &upcoming, &self.mesh);
             }
             // It is safe to ignore the error, because the next poll finds any due messages.
             Response::NextDue(Err(_)) => {}
@@ -441,7 +441,7 @@ impl Host {
         loop {
             if let Some((key, lane)) = self.turn_slots.grant(self.now) {
                 self.with(&key, |_, actor| {
-                    (actor.turn_slot, actor.phase) = (Some(lane), ActorPhase::Ready)
+                    (actor.turn_slot, actor.phase) = (Some(lane), ActorPhase::Ready);
                 });
             } else if let Some(key) = self.ready.pop_front() {
                 self.advance_actor(key);

@@ -1290,7 +1290,7 @@ impl Machine for Executor {
         while let Some((_, serial)) = self.record_again.pop_front_if(|(at, _)| *at <= now) {
             match self.jobs.get(&serial) {
                 Some(TrackedJob { phase: JobPhase::Starting { .. }, .. }) => {
-                    self.request_start(now, serial)
+                    self.request_start(now, serial);
                 }
                 Some(TrackedJob { phase: JobPhase::Returning, .. }) => self.request_unstart(serial),
                 _ => self.record(serial),

@@ -351,7 +351,7 @@ impl Quarantine {
             }
             Some(diversion) => {
                 (diversion.closed_until, diversion.probes, diversion.failed_probes) =
-                    (Some(now), 0, 0)
+                    (Some(now), 0, 0);
             }
             None => {}
         }

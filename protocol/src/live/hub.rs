@@ -101,10 +101,10 @@ impl Hub {
         let effects = &mut self.effects;
         match frame {
             HubFrame::Subscribe(subjects) => {
-                self.remote_subscribers.register(now, &from, subjects, effects)
+                self.remote_subscribers.register(now, &from, subjects, effects);
             }
             HubFrame::Unsubscribe(subject) => {
-                self.remote_subscribers.remove(&from, subject, effects)
+                self.remote_subscribers.remove(&from, subject, effects);
             }
             HubFrame::Positions(positions) => {
                 for (subject, at) in positions {

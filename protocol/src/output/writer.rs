@@ -121,7 +121,7 @@ impl OutputWriter {
                 self.steps.entry(step).or_insert(offset);
             }
             OutputEntry::Item(item) => {
-                self.unrepeated.push_back((item.offset, digest(&item.value)))
+                self.unrepeated.push_back((item.offset, digest(&item.value)));
             }
             OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
             OutputEntry::Reset(reset) => self.unrepeated.retain(|it| it.0 < reset.from),

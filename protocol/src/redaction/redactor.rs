@@ -129,7 +129,7 @@ impl Redactor<'_> {
     fn outcome(&mut self, outcome: &mut Recorded, owner: Option<&str>) {
         match outcome {
             Recorded::Succeeded(json) => {
-                *json = self.rewritten(json, owner, DataKind::Result).into()
+                *json = self.rewritten(json, owner, DataKind::Result).into();
             }
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => self.error(error),
             Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed => {}

@@ -335,7 +335,7 @@ impl SimStore {
             }
             (Sabotage::StaleTokens, SimStoreCall::Start(_, start)) => present(&mut start.claims),
             (Sabotage::StaleTokens, SimStoreCall::Transfer(_, transfer)) => {
-                present(&mut transfer.claims)
+                present(&mut transfer.claims);
             }
             (Sabotage::StaleTokens, SimStoreCall::Retake(_, retake)) => present(&mut retake.claims),
             (Sabotage::IgnoredRivals, SimStoreCall::Claim(claim)) => {

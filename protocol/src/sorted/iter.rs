@@ -19,7 +19,7 @@ impl<'a, K, V> Iterator for Range<'a, K, V> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let [] = self.front {
+        if self.front.is_empty() {
             match self.middle {
                 [first, rest @ ..] => (self.front, self.middle) = (first, rest),
                 [] => (self.front, self.back) = (self.back, &[]),
@@ -33,7 +33,7 @@ impl<'a, K, V> Iterator for Range<'a, K, V> {
 
 impl<K, V> DoubleEndedIterator for Range<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        if let [] = self.back {
+        if self.back.is_empty() {
             match self.middle {
                 [rest @ .., last] => (self.middle, self.back) = (rest, last),
                 [] => (self.front, self.back) = (&[], self.front),

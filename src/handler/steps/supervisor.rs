@@ -117,7 +117,7 @@ impl Supervisor<'_> {
                 match next {
                     BranchAction::Release(steps) => self.wake(&steps),
                     BranchAction::ReadEventTimes(question) => {
-                        state::read_events(self.cx, question).await
+                        state::read_events(self.cx, question).await;
                     }
                     next => return Some(next),
                 }

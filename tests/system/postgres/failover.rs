@@ -119,7 +119,9 @@ async fn lost_commit_invalidates_all_leases_and_no_fencing_token_is_issued_twice
             "claim" => highest = claim_due(&store, &a, 1).await[0].token,
             "start" => assert_eq!(start(&store, &a, vec![held]).await, [true]),
             "finish" => {
-                drop(finish(&store, vec![FinishedAttempt { claim: held, ..succeeded(0, 0) }]).await)
+                drop(
+                    finish(&store, vec![FinishedAttempt { claim: held, ..succeeded(0, 0) }]).await,
+                );
             }
             "renew" => drop(renew(&store, &a).await),
             _ => a = register_again(&store, &a).await,

@@ -155,7 +155,7 @@ impl ConnectionWorker {
                 WorkItem::Post(_) => unreachable!("posts have been sent"),
                 WorkItem::Change(change) if change.fits(&together) => together.push(change),
                 WorkItem::Change(change) => {
-                    self.exchange(replace(&mut together, vec![change])).await
+                    self.exchange(replace(&mut together, vec![change])).await;
                 }
                 WorkItem::Probe(probe) => {
                     self.exchange(take(&mut together)).await;

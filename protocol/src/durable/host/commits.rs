@@ -35,7 +35,7 @@ impl Host {
                 self.commit(actor, it);
             }
             TurnOutcome::Done(it) => {
-                self.defer_outcome(actor, it.answers.len(), TurnOutcome::Done(it))
+                self.defer_outcome(actor, it.answers.len(), TurnOutcome::Done(it));
             }
             TurnOutcome::Failed(failure) if actor.batch.stored > 0 => self.fail(actor, failure),
             // This node could not start the call's handler. Other nodes get a period in which to
@@ -47,10 +47,10 @@ impl Host {
             TurnOutcome::Failed(_) => self.defer_outcome(actor, 1, ran),
             TurnOutcome::Split(messages) => actor.known.alone = messages,
             TurnOutcome::StateMismatch { mismatch_hash: symptom, error } => {
-                self.handle_state_mismatch(actor, symptom, error)
+                self.handle_state_mismatch(actor, symptom, error);
             }
             TurnOutcome::LeaseExpired => {
-                self.abort(actor, "aborted because its node's lease expired")
+                self.abort(actor, "aborted because its node's lease expired");
             }
         }
     }

@@ -223,7 +223,7 @@ impl World {
                         states.iter().for_each(|state| it.take_state(state, true, &self.commits));
                     }
                     SubjectUpdate::Events(events) => {
-                        events.iter().for_each(|one| it.take_message(one))
+                        events.iter().for_each(|one| it.take_message(one));
                     }
                 }
             }

@@ -92,7 +92,7 @@ impl Jobs {
         while let Some(effect) = self.dispatcher.poll_effect() {
             match effect {
                 Effect::Executor(inputs) => {
-                    self.post(NodePart::Deque, Message::ExecutorBatch(inputs))
+                    self.post(NodePart::Deque, Message::ExecutorBatch(inputs));
                 }
                 Effect::Claim { request, after: None } => self.ask(SimStoreCall::Claim(request)),
                 Effect::Claim { request, after: Some(completions) } => {

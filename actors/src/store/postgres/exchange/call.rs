@@ -148,7 +148,7 @@ impl<'a> ExchangeCall<'a> {
                 }
                 ExchangeRequest::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
                 ExchangeRequest::Start(asked) => {
-                    asked.request.claims.iter().for_each(|it| starts.push(it))
+                    asked.request.claims.iter().for_each(|it| starts.push(it));
                 }
                 ExchangeRequest::Finish(asked) => {
                     for (nth, ended) in asked.request.ended.iter().enumerate() {

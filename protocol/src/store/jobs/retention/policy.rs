@@ -193,7 +193,7 @@ impl Policy {
         match self.declarations.iter_mut().find(|it| it.periods == *periods) {
             Some(same) => same.nodes.extend(nodes),
             None => {
-                self.declarations.push(RetentionDeclaration { periods: periods.clone(), nodes })
+                self.declarations.push(RetentionDeclaration { periods: periods.clone(), nodes });
             }
         }
         self.declarations.retain(|it| !it.nodes.is_empty() && !it.periods.is_empty());
