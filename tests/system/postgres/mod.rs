@@ -52,6 +52,11 @@ mod conformance {
     }
 
     #[test]
+    fn every_write_has_the_same_effect_as_in_the_model() {
+        model::check_writes(Subject::postgres_with);
+    }
+
+    #[test]
     fn responses_match_the_model_under_limits() {
         model::check_with_limits(Subject::postgres_with, model::Parking::Own);
     }
