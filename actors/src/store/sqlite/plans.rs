@@ -22,6 +22,7 @@ use super::jobs::attempts::{
 use super::jobs::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
 use super::jobs::debounce::{FINISHED_WITH, WAITING_FOR};
 use super::jobs::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
+use super::jobs::expiry::EXPIRED;
 use super::jobs::insert::HOLDER;
 use super::jobs::lookup::LOOKUP;
 use super::jobs::polls::{NEXT_DUE, UNSERVED};
@@ -30,10 +31,12 @@ use super::jobs::queues::OF_SET;
 use super::jobs::retention::{ENDED, OLD};
 use super::jobs::retry::{CANDIDATE, DEPENDANTS, EDGES};
 use super::jobs::rows::{BY_ID, BY_SEQ};
-use super::jobs::settle::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
+use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
+use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
 use super::limits::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
-use super::nodes::leases::{CANCELLING, CLAIMS_OF, HELD, REQUEUE};
+use super::nodes::leases::{CANCELLING, CLAIMS_OF};
+use super::nodes::recovery::{HELD, REQUEUE};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();

@@ -17,7 +17,7 @@
 //!   the flow's end and its compensations. The hold is released once the flow has finished and has
 //!   no undo waits.
 //! - The *undoers* are the unfinished compensations that have been unblocked, and the children of
-//!   undoers. Undoers [overtake](next_front) holds and blocked jobs, because a hold or a blocked
+//!   undoers. Undoers [overtake](crate::store::jobs::serial_keys::next_front) holds and blocked jobs, because a hold or a blocked
 //!   job may be waiting for an undoer.
 //!
 //! A descendant is *busy* if it runs, has undo waits, or has compensations that are not enqueued yet. A
@@ -26,9 +26,11 @@
 //!
 //! The model and SQLite both run the functions of this module, on their [rows](CompensationRows).
 
-use super::family::{CloseAction, chain};
+use std::sync::Arc;
+
+use super::family::CloseAction;
 use crate::id::JobId;
-use crate::job::JobState;
+use crate::job::{JobState, Prerequisite};
 use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::insert::NewJob;
@@ -88,7 +90,7 @@ pub trait CompensationRows {
 
     /// Returns `true` if a flow has a hold.
     fn has_hold(&self, flow: JobId) -> Result<bool, Self::Error>;
-    /// Releases a flow's hold, if any, and updates the [front](next_front) of its serial key.
+    /// Releases a flow's hold, if any, and updates the [front](crate::store::jobs::serial_keys::next_front) of its serial key.
     fn release_hold(&mut self, flow: JobId) -> Result<(), Self::Error>;
 
     /// Makes a job an undoer, unblocks it, updates the front of its serial key, and returns its seq.
@@ -260,30 +262,20 @@ fn members<R: CompensationRows>(
     Ok(members)
 }
 
-/// An unfinished job of a serial key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SerialPosition {
-    /// The job's position in the order of insertion.
-    pub seq: u64,
-    /// Whether the job waits for a prerequisite, or is a compensation that is not next yet.
-    pub is_blocked: bool,
-}
-
-/// Returns the job that replaces the `front` of a serial key, if any. `behind` is the oldest job
-/// behind the front, and `undoer` is the key's oldest undoer.
+/// Returns the jobs to insert for `compensations`, which are in the order of their steps.
 ///
-/// An undoer may have to undo a job that is ahead of it. So if the serial key has no hold and the
-/// key's oldest job is not blocked, the undoer waits its turn like any other job.
-pub fn next_front(
-    front: Option<SerialPosition>,
-    behind: SerialPosition,
-    undoer: Option<u64>,
-    is_held: bool,
-) -> Option<u64> {
-    if front.is_some_and(|it| !it.is_blocked) {
-        return None;
+/// The last compensation runs first, after the children that are still `running`. Each further one
+/// waits until the previous one has finished with any outcome, so a dead compensation does not
+/// block the others.
+pub fn chain(mut compensations: Vec<NewJob>, running: &[JobId], now_ms: u64) -> Vec<NewJob> {
+    compensations.reverse();
+    let mut before = running.to_vec();
+    for job in &mut compensations {
+        let spec = Arc::make_mut(&mut job.spec);
+        let after = before.iter().map(|&job| Prerequisite { job, must_succeed: false });
+        spec.terms.after = (!before.is_empty()).then(|| after.collect());
+        spec.enqueued_ms = now_ms;
+        before = vec![spec.id];
     }
-    let oldest = front.filter(|it| it.seq < behind.seq).unwrap_or(behind);
-    let passing = undoer.filter(|_| is_held || oldest.is_blocked);
-    passing.or((!is_held && oldest == behind).then_some(behind.seq))
+    compensations
 }

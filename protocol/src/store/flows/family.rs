@@ -2,13 +2,11 @@
 //! and how a job reads its ancestry.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use super::mailbox::MailRecord;
 use crate::encoding::MailKind;
 use crate::id::JobId;
-use crate::job::{JobState, Prerequisite};
-use crate::store::jobs::insert::NewJob;
+use crate::job::JobState;
 use crate::store::request::Request;
 
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
@@ -162,7 +160,7 @@ pub enum CloseAction {
     /// Children keep running, and compensations are dropped. A dead job that is retried still has
     /// its children.
     Leave,
-    /// Attached descendants are cancelled, and then the compensations run, as a [`chain`]. See
+    /// Attached descendants are cancelled, and then the compensations run, as a [`chain`](super::compensation::chain). See
     /// [`unwinding`](super::compensation).
     Unwind,
 }
@@ -177,24 +175,6 @@ impl CloseAction {
             _ => Self::Leave,
         }
     }
-}
-
-/// Returns the jobs to insert for `compensations`, which are in the order of their steps.
-///
-/// The last compensation runs first, after the children that are still `running`. Each further one
-/// waits until the previous one has finished with any outcome, so a dead compensation does not
-/// block the others.
-pub fn chain(mut compensations: Vec<NewJob>, running: &[JobId], now_ms: u64) -> Vec<NewJob> {
-    compensations.reverse();
-    let mut before = running.to_vec();
-    for job in &mut compensations {
-        let spec = Arc::make_mut(&mut job.spec);
-        let after = before.iter().map(|&job| Prerequisite { job, must_succeed: false });
-        spec.terms.after = (!before.is_empty()).then(|| after.collect());
-        spec.enqueued_ms = now_ms;
-        before = vec![spec.id];
-    }
-    compensations
 }
 
 #[cfg(test)]

@@ -17,4 +17,5 @@ pub mod retention;
 pub mod retry;
 pub mod schedules;
 pub mod serial_chunks;
+pub mod serial_keys;
 pub mod transfer;

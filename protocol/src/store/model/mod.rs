@@ -23,7 +23,6 @@ use self::tables::limits::LimitState;
 use self::tables::sets::remove_from;
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
-use super::flows::compensation::{SerialPosition, next_front};
 use super::inspect::census::Counts;
 use super::jobs::claims::{ClaimRotation, DueJob, DueSet};
 use super::jobs::queues::HandlerQueue;
@@ -268,22 +267,6 @@ impl JobTable {
         if let Some(key) = serial.filter(|_| has_ended) {
             self.follow(&key);
         }
-    }
-
-    /// Moves the [next job](next_front) of a serial key to the front.
-    fn follow(&mut self, key: &SerialKey) {
-        let Some(jobs) = self.serial.get(key) else { return };
-        let position =
-            |&(_, seq): &(bool, u64)| SerialPosition { seq, is_blocked: self.rows[&seq].is_after };
-        let front = jobs.first().filter(|(is_behind, _)| !is_behind).map(position);
-        let Some(behind) = jobs.range((true, 0)..).next().map(position) else { return };
-        let undoer = self.unwindings.undoers_of(key).find(|seq| jobs.contains(&(true, *seq)));
-        let is_held = self.unwindings.holder(key).is_some();
-        let Some(next) = next_front(front, behind, undoer, is_held) else { return };
-        if let Some(front) = front {
-            self.change(front.seq, |row| row.is_behind = true);
-        }
-        self.change(next, |row| row.is_behind = false);
     }
 
     fn note_write(&mut self, row: &TableRow) {

@@ -107,6 +107,8 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/limits/admission.sql"),
         include_str!("functions/jobs/affinity.sql"),
         include_str!("functions/jobs/prerequisites.sql"),
+        include_str!("functions/jobs/serial_keys.sql"),
+        include_str!("functions/jobs/settle.sql"),
         include_str!("functions/flows/mailbox.sql"),
         include_str!("functions/flows/signals.sql"),
         include_str!("functions/flows/serializable_signals.sql"),

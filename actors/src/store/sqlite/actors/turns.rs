@@ -7,10 +7,8 @@ use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, FinalCause, JobSpec, JobState};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::actors::turns::{
-    ActorRows, ClaimHolder, StoredMessage, StoredTimer, close_turns, open_turns,
-};
-use meshwork_protocol::store::actors::turns::{
-    CloseTurns, MessageOutcome, OpenTurns, timer_address,
+    ActorRows, ClaimHolder, CloseTurns, MessageOutcome, OpenTurns, StoredMessage, StoredTimer,
+    close_turns, open_turns, timer_address,
 };
 use meshwork_protocol::store::clock::{DueTime, StoreTime};
 use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
@@ -28,7 +26,8 @@ use crate::store::sqlite::jobs::lookup;
 use crate::store::sqlite::jobs::prerequisites::AFTER;
 use crate::store::sqlite::jobs::retention::remove;
 use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
-use crate::store::sqlite::jobs::settle::{BEHIND, rows_may_have_ended};
+use crate::store::sqlite::jobs::serial_keys::BEHIND;
+use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 use crate::store::sqlite::limits::gates::PARKED;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, infallible, lost};
 

@@ -2,7 +2,7 @@
 //! compensation). [`meshwork_protocol::store::flows::compensation`] has the rules.
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::flows::compensation::{SerialPosition, next_front};
+use meshwork_protocol::store::jobs::serial_keys::{SerialPosition, next_front};
 use rusqlite::{OptionalExtension, Row};
 
 use crate::store::sqlite::columns::{number, unsigned};

@@ -16,8 +16,9 @@ use rusqlite::OptionalExtension;
 use super::compensation::{CompensationTx, member};
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::jobs::expiry::expire;
 use crate::store::sqlite::jobs::lookup::state;
-use crate::store::sqlite::jobs::settle::{expire, rows_may_have_ended};
+use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, infallible};
 
 const FLOW: &str = sql!("

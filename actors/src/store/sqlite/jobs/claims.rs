@@ -10,8 +10,8 @@ use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use rusqlite::Params;
 
 use super::due::{is_invalid_row, select, set_aside};
+use super::expiry::expire;
 use super::rows::{BY_SEQ, claimed_job};
-use super::settle::expire;
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::limits::gates::claim_gated;

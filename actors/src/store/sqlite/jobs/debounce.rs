@@ -1,7 +1,7 @@
 //! Applies the rules of [debouncing](meshwork_protocol::store::jobs::debounce).
 //!
 //! The *leader* of a burst is the job that runs in place of the others. Replaced jobs have
-//! [`BEHIND`](super::settle::BEHIND) in `due_by`, and so does a leader that waits for an earlier
+//! [`BEHIND`](super::serial_keys::BEHIND) in `due_by`, and so does a leader that waits for an earlier
 //! burst. That flag hides them from claims, and makes `settle.rs` call [`settle`] when a job
 //! finishes.
 

@@ -9,9 +9,11 @@ use meshwork_protocol::store::{CancelledDependants, CheckRetry, ReadBursts, Retr
 use rusqlite::OptionalExtension;
 
 use super::debounce::{self, waiting_for, with_bursts};
+use super::expiry::expire;
 use super::lookup::state;
 use super::prerequisites::{AFTER, CLOSE_EDGES};
-use super::settle::{BEHIND, STEP_BACK, expire, may_have_ended};
+use super::serial_keys::{BEHIND, STEP_BACK};
+use super::settle::may_have_ended;
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::flows::family::reopen_entry;

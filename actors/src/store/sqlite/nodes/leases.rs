@@ -1,44 +1,30 @@
-//! Registers, renews and reaps leases, and releases the jobs of a generation that has ended.
+//! Registers, renews, lists and ends leases.
 
 use std::time::Duration;
 
 use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, StoreId};
-use meshwork_protocol::job::{Claim, JobState};
-use meshwork_protocol::store::nodes::recovery::{
-    Charges, HeldJob, LeaseEnd, Orphaned, next_generation,
-};
+use meshwork_protocol::job::Claim;
+use meshwork_protocol::store::nodes::recovery::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
     ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,
     Reaped, Register, Registered, Renew, Renewal, Retire, StoreError,
 };
 use rusqlite::types::Type;
-use rusqlite::{OptionalExtension, Row, params};
+use rusqlite::{OptionalExtension, Row};
 
+use super::recovery::orphan;
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::Tx;
-use crate::store::sqlite::jobs::attempts::note_error;
 use crate::store::sqlite::jobs::defaults::record_defaults;
+use crate::store::sqlite::jobs::expiry::expire;
 use crate::store::sqlite::jobs::served::{queues_of, record_queues};
-use crate::store::sqlite::jobs::settle::{expire, rows_may_have_ended};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-pub(crate) const HELD: &str = sql!("
-    SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
-        s.attempts >= j.max_attempts, j.at_most_once, s.cancelled, s.is_message, s.suspect
-    FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
-    WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 pub(crate) const CANCELLING: &str = sql!("
     SELECT j.id, s.token
     FROM job_states s INDEXED BY cancelling JOIN jobs j ON j.seq = s.seq
     WHERE s.state = " RUNNING " AND s.cancelled = 1 AND s.owner = ?1");
-pub(crate) const REQUEUE: &str = "
-    UPDATE job_states SET
-        state = ?2, owner = NULL, token = token + 1, crashes = ?3, error = coalesce(?4, error),
-        finished_ms = ?5, attempts = attempts - ?6, lapses = ?7, due_ms = coalesce(?8, due_ms),
-        cause = ?9, started = iif(?10, started, 0), expires_ms = iif(?10, NULL, expires_ms),
-        suspect = suspect OR ?11
-    WHERE seq = ?1";
 /// Ends a lease and records how it ended, to distinguish a shutdown from a crash.
 const RETIRE: &str =
     "UPDATE nodes SET reaped = 1, foretold = coalesce(nullif(foretold, 0), ?2) WHERE seq = ?1";
@@ -189,69 +175,6 @@ impl Operation for Retire {
         let orphans = orphan(tx, seq, LeaseEnd::Stop)?;
         Ok(Ok(orphans.buffered.len() + orphans.interrupted.len()))
     }
-}
-
-/// Revokes all of the node's claims, and deletes its report.
-fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
-    tx.connection.prepare_cached("DELETE FROM node_reports WHERE node = ?1")?.execute([node])?;
-    let rows = tx
-        .connection
-        .prepare_cached(HELD)?
-        .query_map([node], |row| {
-            let was_running = row.get::<_, u8>(1)? == JobState::Running.number();
-            let started = was_running.then(|| unsigned(row, 4)).transpose()?;
-            let charges = Charges { crashes: row.get(2)?, lapses: row.get(5)? };
-            let row_id = (row.get::<_, i64>(0)?, JobId::from_bytes(row.get(3)?));
-            let (is_last, at_most_once, is_cancelled) = (row.get(6)?, row.get(7)?, row.get(8)?);
-            let (is_message, is_suspect) = (row.get(9)?, row.get(10)?);
-            let job = HeldJob {
-                started,
-                charges,
-                is_last,
-                at_most_once,
-                is_cancelled,
-                is_message,
-                is_suspect,
-            };
-            Ok((row_id, job))
-        })?
-        .collect::<Result<Vec<_>, _>>()?;
-    let (slots, declared): (u32, u8) = tx
-        .connection
-        .prepare_cached("SELECT slots, foretold FROM nodes WHERE seq = ?1")?
-        .query_row([node], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    let end = LeaseEnd::from_number(declared).unwrap_or(end);
-    let (row_ids, held): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-    let seqs: Vec<i64> = row_ids.iter().map(|(seq, _)| *seq).collect();
-    let mut reaped = Reaped::default();
-    let mut requeue = tx.connection.prepare_cached(REQUEUE)?;
-    for ((seq, id), orphaned) in row_ids.into_iter().zip(tx.crash_rule.orphan(end, slots, &held)) {
-        reaped.add(id, &orphaned);
-        let cause = orphaned.cause().map_or(0, |cause| cause as u8);
-        let Orphaned { state, had_begun, is_uncounted, charges, is_suspect, error } = orphaned;
-        if let Some(error) = &error {
-            note_error(tx, seq, error, None)?;
-        }
-        let finished_ms = state.is_final().then(|| number(tx.now.unix_ms));
-        let due_ms = (state == JobState::Failed).then(|| number(tx.now.after_lease_expiry().ms));
-        let Charges { crashes, lapses } = charges;
-        let state = state.number();
-        requeue.execute(params![
-            seq,
-            state,
-            crashes,
-            error,
-            finished_ms,
-            is_uncounted,
-            lapses,
-            due_ms,
-            cause,
-            had_begun,
-            is_suspect,
-        ])?;
-    }
-    rows_may_have_ended(tx, seqs)?;
-    Ok(reaped)
 }
 
 pub(crate) const CLAIMS_OF: &str = sql!("

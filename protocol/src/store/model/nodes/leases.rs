@@ -1,7 +1,7 @@
-//! Implements leases for the in-memory table, including the recovery of jobs when a lease ends.
+//! Registers, renews, lists and ends leases.
 
 use crate::handlers::HandlerSet;
-use crate::id::{Generation, NodeId, Owner, StoreId};
+use crate::id::{Generation, Owner, StoreId};
 use crate::job::{Claim, JobState};
 use crate::store::StoreError;
 use crate::store::clock::StoreTime;
@@ -12,57 +12,7 @@ use crate::store::nodes::leases::{
     ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,
     Reaped, Register, Registered, Renew, Renewal, Retire,
 };
-use crate::store::nodes::recovery::{HeldJob, LeaseEnd, next_generation};
-
-impl JobTable {
-    /// Revokes all claims of `node`.
-    fn orphan(&mut self, now: StoreTime, node: &NodeId, end: LeaseEnd) -> Reaped {
-        let seqs: Vec<u64> = self.held.get(node).into_iter().flatten().copied().collect();
-        let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));
-        let held = rows.map(|row| HeldJob {
-            started: (row.state == JobState::Running).then_some(row.started),
-            charges: row.charges,
-            is_last: row.attempts >= row.spec.max_attempts,
-            at_most_once: row.spec.terms.at_most_once,
-            is_cancelled: row.is_cancelled,
-            is_message: row.spec.is_message(),
-            is_suspect: row.is_suspect,
-        });
-        let held: Vec<HeldJob> = held.collect();
-        let slots = self.slots.get(node).copied().unwrap_or_default();
-        let end = self.declared_ends.remove(node).unwrap_or(end);
-        if let Some(notes) = self.notes.remove(node) {
-            self.departed.insert(node.clone(), (notes.renewed_ms, end));
-        }
-        let mut reaped = Reaped::default();
-        for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
-            self.change(seq, |row| {
-                reaped.add(row.spec.id, &orphaned);
-                if let Some(error) = &orphaned.error {
-                    row.fail(now, error, None);
-                }
-                if orphaned.state.is_final() {
-                    row.finished_ms = now.unix_ms;
-                }
-                row.state = orphaned.state;
-                row.cause = orphaned.cause();
-                row.token = row.token.next();
-                row.owner = None;
-                row.attempts -= u32::from(orphaned.is_uncounted);
-                row.charges = orphaned.charges;
-                row.is_suspect |= orphaned.is_suspect;
-                if orphaned.had_begun {
-                    row.expires = None;
-                }
-                if orphaned.state == JobState::Failed {
-                    row.due = now.after_lease_expiry();
-                }
-            });
-        }
-        self.settle(now);
-        reaped
-    }
-}
+use crate::store::nodes::recovery::{LeaseEnd, next_generation};
 
 impl Apply<Register> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Register) -> StoreResult<Registered> {

@@ -1,5 +1,6 @@
 //! The model's code for leases, node reports and the relay.
 
 pub(super) mod leases;
+pub(super) mod recovery;
 pub(super) mod relay;
 pub(super) mod reports;

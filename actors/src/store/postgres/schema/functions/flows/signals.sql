@@ -1,4 +1,4 @@
--- Sends signals. `protocol/src/store/flows/mailbox.rs` has the rules.
+-- Sends signals. `protocol/src/store/flows/signals.rs` has the rules.
 
 -- Deletes the undelivered signal that one to the job `holder` repeats. If another job has received it meanwhile, or is the only
 -- one that still can, the copy of `holder` is deleted instead.

@@ -1,4 +1,4 @@
--- Commits the turns of actors. `protocol/src/store/actors/turns/requests.rs` has the rules, and
+-- Commits the turns of actors. `protocol/src/store/actors/turns/close.rs` has the rules, and
 -- `docs/internals/actors.md` explains the locks.
 --
 -- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict', 'interrupted' or the id of a
