@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_and_replaced_database_link_to_different_runbook_entries() {
+    fn logs_cite_different_runbook_entries_for_an_outage_and_a_replaced_database() {
         let unavailable = "WARN docs/RUNBOOK.md#store-unavailable";
         let lost = "ERROR docs/RUNBOOK.md#store-lost";
         let down = Err(StoreError::Failed("connection refused".into()));

@@ -103,8 +103,8 @@ mod tests {
     use crate::jobs::deque::dispatcher::Dispatcher;
     use crate::jobs::deque::fixtures::{at_ms, digest_here, handlers, id, owner, spec};
 
-    /// Returns the inserts for `callers` callers that enqueue one job each. The job of caller
-    /// number `unique` has a unique key.
+    /// Enqueues one job per caller, and returns the resulting inserts. If `unique` is `Some(n)`,
+    /// the job of caller `n` gets a unique key.
     fn batches(callers: u64, unique: Option<u64>) -> Vec<InsertBatch<u64>> {
         let (config, here) = (Default::default(), handlers(&["digest"]));
         let mut dispatcher =

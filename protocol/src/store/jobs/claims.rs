@@ -77,7 +77,8 @@ pub trait DueJobs {
     /// The error of a failed lookup.
     type Error;
 
-    /// Returns the highest priority below `below` at which a handler has due jobs.
+    /// Returns the highest priority among a lane's due jobs. Only priorities less than `below`
+    /// count.
     ///
     /// # Errors
     /// Returns the store's error if the lookup fails.

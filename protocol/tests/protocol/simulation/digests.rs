@@ -47,7 +47,7 @@ fn membership_runs_match_golden_file() {
 }
 
 #[test]
-fn job_runs_match_golden_file() {
+fn job_simulations_match_golden_file() {
     assert_golden("sim_jobs_digests.txt", |seed| {
         let mut world = super::chaos::chaos(seed, |_| ());
         super::jobs_common::settle(&mut world);

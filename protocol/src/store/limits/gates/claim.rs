@@ -76,9 +76,9 @@ pub trait GatedJobs: WaitingJobs {
     /// Parks a queued job.
     fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
 
-    /// Queues up to `max` parked jobs of the wake's limit key and lane, by priority and then by
-    /// age. Their affinity becomes the claiming node, because they would otherwise wait behind all
-    /// of that node's own jobs. Returns the number of queued jobs, and whether any remain parked.
+    /// Unparks at most `max` jobs of the wake's limit key and lane, by priority and then by age.
+    /// Sets their affinity to the claiming node: a node claims its own jobs first, so these would
+    /// otherwise come last. Returns how many jobs were unparked, and whether any remain parked.
     fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Self::Error>;
 
     /// Lists the lanes that have queued jobs.

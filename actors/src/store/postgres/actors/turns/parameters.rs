@@ -1,7 +1,7 @@
 //! Builds the parameters of `meshwork.close_turns`.
 //!
-//! States, calls and results are sent as arrays, which the server does not have to parse. The other
-//! lists refer to turns by their 1-based positions.
+//! Actor states, calls and results are sent as PostgreSQL arrays, so that the server does not have
+//! to parse them as JSON. Each list entry identifies its turn by the turn's 1-based index.
 
 use std::borrow::Cow;
 
