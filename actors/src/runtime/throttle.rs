@@ -11,7 +11,7 @@ const WARN_EVERY: Duration = Duration::from_secs(1);
 /// Limits how often a log line is written, and counts the lines that it suppresses.
 ///
 /// An interval starts with the first line after the previous interval has ended. The default allows
-/// one line per [`WARN_EVERY`].
+/// one line per `WARN_EVERY`.
 #[derive(Debug)]
 pub struct Throttle {
     interval: Duration,

@@ -3,7 +3,7 @@
 //! The store has one [`Holder`] record per singleton. The record names the lease under which the
 //! singleton runs. Every node that registers the singleton has a
 //! [`Candidate`](candidate::SingletonCandidate), which replaces that record by compare-and-set.
-//! [`Calls`](calls::Calls) routes messages to the node in the record.
+//! [`Calls`](calls::SingletonCalls) routes messages to the node in the record.
 
 pub mod calls;
 pub mod candidate;

@@ -57,7 +57,7 @@ impl Overload {
 
     /// Returns the tenant's latest queueing delay if its new jobs must be rejected. Rejection ends
     /// when a job starts within `wait_max`, or when no job is waiting and none has started for
-    /// [`OVERLOAD_WINDOW`].
+    /// `OVERLOAD_WINDOW`.
     ///
     /// `waits` returns whether a job of the tenant is waiting on this node. `may_wait` returns
     /// whether a job was left in the store and is not known to have started. Such a job stops

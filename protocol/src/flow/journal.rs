@@ -338,7 +338,7 @@ impl Journal {
         }
     }
 
-    /// Records the store's response to a [query for event times](super::Next::ReadEventTimes).
+    /// Records the store's response to a [query for event times](super::BranchAction::ReadEventTimes).
     pub fn record_event_times(
         &mut self,
         question: EventTimesQuery,

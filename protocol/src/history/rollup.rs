@@ -28,7 +28,7 @@ const WRITERS_MAX: usize = 128;
 
 /// Values by handler and by a second name, such as a queue.
 ///
-/// Once the table has [`PAIRS_MAX`] values, any new second name is counted under [`OTHER`]. Once
+/// Once the table has `PAIRS_MAX` values, any new second name is counted under `OTHER`. Once
 /// the table has twice as many values, any new handler is counted under `OTHER` too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -105,7 +105,7 @@ pub const LOOKUP_ROTATION_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
 /// The period by which watches expire. A watch is another process's request to be notified when a
 /// job finishes. A node keeps it for one to two periods, so this must exceed
-/// [`WATCH_AGAIN`](super::outcomes::watches::WATCH_AGAIN).
+/// `WATCH_AGAIN`.
 pub const WATCH_TERM: Duration = Duration::from_secs(30);
 
 /// The interval at which the store is polled for the outcomes of awaited jobs, in case no hint
@@ -121,7 +121,7 @@ const _: () = assert!(
     "each job that is waited for has its turn every 32 s"
 );
 
-/// The upper limit on [`STEAL_BACKOFF`](super::steal::peers::STEAL_BACKOFF). A thief never gives up on a victim that is still a live
+/// The upper limit on `STEAL_BACKOFF`. A thief never gives up on a victim that is still a live
 /// member.
 pub const STEAL_BACKOFF_MAX: Duration = Duration::from_secs(30);
 const _: () = assert!(

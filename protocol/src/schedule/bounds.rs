@@ -9,7 +9,7 @@ pub const GRACE: Duration = Duration::from_secs(30);
 /// schedules after each change.
 pub const SCHEDULES_MAX: usize = 1_000;
 
-/// The polling interval that is used instead of [`POLL_EVERY`](super::pace::POLL_EVERY) while the
+/// The polling interval that is used instead of `POLL_EVERY` while the
 /// store has no schedule.
 pub const POLL_EMPTY_EVERY: Duration = Duration::from_secs(5);
 

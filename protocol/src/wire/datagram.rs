@@ -118,7 +118,7 @@ pub enum DatagramBody {
     },
     /// Jobs that the receiver accepted have finished. Their outcomes are in the store.
     Finished {
-        /// The ids of the jobs, at most [`FINISHED_IDS_MAX`](crate::bounds::FINISHED_IDS_MAX).
+        /// The ids of the jobs, at most [`FINISHED_IDS_MAX`].
         #[serde(deserialize_with = "codec::bounded::<FINISHED_IDS_MAX, _, _>")]
         jobs: Vec<JobId>,
     },

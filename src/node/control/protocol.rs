@@ -37,7 +37,7 @@ pub struct RequestLine {
 pub enum ControlRequest {
     /// Enqueues these jobs atomically.
     Enqueue { jobs: Vec<JobRequest> },
-    /// Requests the node's [`Status`].
+    /// Requests the node's [`ControlStatus`].
     Status,
     /// Subscribes to membership and job events.
     Watch,

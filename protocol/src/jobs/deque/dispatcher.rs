@@ -99,7 +99,7 @@ pub struct DequeConfig {
     pub affinity_wait: Duration,
     /// How long an offer stays open before its jobs are retaken.
     pub offer_expiry: Duration,
-    /// The maximum number of idle thieves to notify of new work. At most [`LIFELINES_MAX`].
+    /// The maximum number of idle thieves to notify of new work. At most `LIFELINES_MAX`.
     pub lifelines_max: usize,
 }
 

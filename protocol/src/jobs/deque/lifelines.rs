@@ -30,7 +30,7 @@ struct Lifeline {
 ///
 /// A peer is removed when it is offered jobs or dies. A hint does not remove the peer, because the
 /// hint may be lost or report too few jobs to be worth a steal. A peer gets another hint when the
-/// available jobs have doubled, or after [`HINT_AGAIN`]. The number of hints per second is thus
+/// available jobs have doubled, or after `HINT_AGAIN`. The number of hints per second is thus
 /// logarithmic in the deque's capacity.
 #[derive(Clone, Debug)]
 pub struct Lifelines {

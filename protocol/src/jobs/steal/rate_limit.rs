@@ -19,7 +19,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// A per-peer rate limiter with a sliding window of one second.
 ///
 /// Only allowed requests count, so a peer that ignores refusals still gets its quota. A peer is
-/// forgotten after a second of silence. With more than [`RATE_LIMIT_PEERS_MAX`] peers, the least
+/// forgotten after a second of silence. With more than `RATE_LIMIT_PEERS_MAX` peers, the least
 /// recently active one is evicted. Each IP address is also limited to the quota of
 /// [`MACHINE_NODES_MAX`] peers, so a peer cannot bypass the limit by using new node names.
 #[derive(Clone, Debug)]

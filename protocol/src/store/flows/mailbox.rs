@@ -244,7 +244,7 @@ pub fn read_outcome(json: &str) -> serde_json::Result<Recorded> {
     })
 }
 
-/// Lists up to [`LISTED_MAIL_MAX`](LISTED_MAIL_MAX) entries of a job's mailbox.
+/// Lists up to [`LISTED_MAIL_MAX`] entries of a job's mailbox.
 #[derive(Clone, Debug)]
 pub struct ReadMailbox {
     /// The job.

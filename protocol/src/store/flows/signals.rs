@@ -187,7 +187,7 @@ pub fn post<R: SignalRows>(
     Ok(Posted::Stored(job))
 }
 
-/// Reads up to [`CHECKED_SIGNALS_MAX`](CHECKED_SIGNALS_MAX) unread signals, which stay unread.
+/// Reads up to [`CHECKED_SIGNALS_MAX`] unread signals, which stay unread.
 #[derive(Clone, Debug)]
 pub struct PeekSignals {
     /// The job.

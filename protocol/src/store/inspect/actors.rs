@@ -96,7 +96,7 @@ pub struct ActorRow {
     /// The first unfinished job with the actor's serial key.
     pub first: Option<JobId>,
     /// The counted jobs after `first`, in order. Together with `first`, at most
-    /// [`LISTED_MESSAGES_MAX`](LISTED_MESSAGES_MAX) jobs are listed.
+    /// [`LISTED_MESSAGES_MAX`] jobs are listed.
     pub following: Vec<JobId>,
 }
 

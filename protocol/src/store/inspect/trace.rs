@@ -52,7 +52,7 @@ impl Request for ReadChildEntries {
 }
 
 /// Finds the steps of a flow that have [busy](crate::store::flows::compensation) descendants. Only the nearest
-/// [`TRACED_DESCENDANTS_MAX`](TRACED_DESCENDANTS_MAX) descendants are checked.
+/// [`TRACED_DESCENDANTS_MAX`] descendants are checked.
 #[derive(Clone, Debug)]
 pub struct FindBusySteps {
     /// The flow.

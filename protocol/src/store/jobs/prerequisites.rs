@@ -45,7 +45,7 @@ pub struct ReadPrerequisites {
     /// The `next` cursor of the previous page, or 0 for the first page.
     pub from: u32,
     /// The page size. Must be at least 1, and is capped at
-    /// [`PREREQUISITES_PAGE_MAX`](PREREQUISITES_PAGE_MAX).
+    /// [`PREREQUISITES_PAGE_MAX`].
     pub max: usize,
 }
 

@@ -47,7 +47,7 @@ impl ReadSerialChunk {
 impl Request for ReadSerialChunk {
     /// The stored state, and the followers in order. The list stops at the first job that waits for
     /// anything besides its serial key, is under a mesh-wide limit, or would exceed
-    /// [`CHUNK_BYTES_MAX`](CHUNK_BYTES_MAX). A serial key with a
+    /// [`CHUNK_BYTES_MAX`]. A serial key with a
     /// [hold](crate::store::flows::compensation) has no followers.
     type Response = (State, Vec<Arc<JobSpec>>);
 }

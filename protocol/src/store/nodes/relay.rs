@@ -50,8 +50,8 @@ pub struct StoredParcel {
 /// incoming parcels.
 ///
 /// The batch is ordered by sender and number. It includes the node's own parcels that have waited
-/// for [`PARCEL_RETURN_MS`](PARCEL_RETURN_MS). Those parcels can then no longer reach their
-/// receivers. Any parcel that has waited for [`PARCEL_KEPT_MS`](PARCEL_KEPT_MS) is deleted.
+/// for [`PARCEL_RETURN_MS`]. Those parcels can then no longer reach their
+/// receivers. Any parcel that has waited for [`PARCEL_KEPT_MS`] is deleted.
 ///
 /// This request must not be repeated, because a parcel is delivered at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]

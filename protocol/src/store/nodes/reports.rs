@@ -54,7 +54,7 @@ impl Request for ListCrashed {
 }
 
 /// Deletes departed nodes. A node is deleted if its lease has ended and was last renewed at least
-/// [`DEPARTED_KEPT`](DEPARTED_KEPT) ago. A node is kept while a job or a handler's defaults refer
+/// [`DEPARTED_KEPT`] ago. A node is kept while a job or a handler's defaults refer
 /// to it. If there are candidates, the request scans all jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct ForgetNodes;

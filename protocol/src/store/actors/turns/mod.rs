@@ -1,4 +1,4 @@
-//! Implements [`OpenTurns`](requests::OpenTurns) and [`CloseTurns`](requests::CloseTurns) for the
+//! Implements [`OpenTurns`] and [`CloseTurns`] for the
 //! stores that have a single writer. Such a store only has to provide access to its
 //! [rows](ActorRows).
 

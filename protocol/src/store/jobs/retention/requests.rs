@@ -36,7 +36,7 @@ impl Request for Shrink {
     type Response = bool;
 }
 
-/// Lists the jobs that a [`Prune`](crate::store::Prune) of this state and age would consider, oldest first.
+/// Lists the jobs that a [`Prune`] of this state and age would consider, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListEnded {
     /// A final state.
