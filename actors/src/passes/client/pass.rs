@@ -38,7 +38,7 @@ pub struct Pass<'a> {
     pub tag: u64,
     /// The priority of the pass. Defaults to [`Priority::High`].
     pub priority: Priority,
-    /// How many times the pass may be started, from 1 to 63. Defaults to `PASS_ATTEMPTS` (3).
+    /// How many times the pass may be started, from 1 to 63. Defaults to 3.
     ///
     /// A pass is restarted only if its worker dies. If that happens on every attempt, the outcome
     /// is [`PassOutcome::Poisoned`]. The first attempt is not counted if the worker's process was

@@ -81,7 +81,7 @@ impl LimitScope {
 /// # Examples
 ///
 /// ```
-/// # use LimitTarget;
+/// # use meshwork_protocol::store::limits::rules::LimitTarget;
 /// assert_eq!(LimitTarget::from("partner/*"), LimitTarget::key("partner/*"));
 /// assert_eq!(LimitTarget::tenant("*").to_string(), "tenant *");
 /// ```
@@ -191,7 +191,7 @@ pub fn excerpt(text: &str) -> String {
 /// # Examples
 ///
 /// ```
-/// # use Limit;
+/// # use meshwork_protocol::store::limits::rules::Limit;
 /// use std::time::Duration;
 ///
 /// // Two jobs at a time, and ten starts per second, evenly spaced.

@@ -17,7 +17,7 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// # Examples
 ///
 /// ```
-/// # use Retention;
+/// # use meshwork_protocol::store::jobs::retention::periods::Retention;
 /// use std::time::Duration;
 ///
 /// // Delete succeeded jobs after an hour, and never delete dead jobs.
