@@ -158,6 +158,7 @@ impl Serialize for JobRecord {
             progress,
             result,
             errors,
+            attempts: Vec::new(),
             replaced_by: None,
         };
         JobDetails::from(record).json(false).serialize(serializer)

@@ -14,7 +14,7 @@ use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{Hit, Scan, flow_version};
 use meshwork_protocol::store::inspect::waits::WaitReason;
-use meshwork_protocol::store::jobs::attempts::{AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::limits::rules::LimitStatus;
 use meshwork_protocol::store::{
@@ -107,15 +107,17 @@ impl Admin<'_> {
 
     /// Reads a job with its options, which include up to `after_max` prerequisites.
     pub async fn details(self, job: JobId, after_max: usize) -> StoreResult<Option<JobDetails>> {
-        Ok(self.with_steps(job, after_max).await?.map(|(job, _)| job))
+        let Some(record) = self.record(job).await? else { return Ok(None) };
+        let (job, _) = self.with_steps(record, after_max).await?;
+        Ok(Some(job))
     }
 
     async fn with_steps(
         self,
-        job: JobId,
+        record: JobRecord,
         after_max: usize,
-    ) -> StoreResult<Option<(JobDetails, Vec<StepRecord>)>> {
-        let Some(mut job) = self.record(job).await?.map(JobDetails::from) else { return Ok(None) };
+    ) -> StoreResult<(JobDetails, Vec<StepRecord>)> {
+        let mut job = JobDetails::from(record);
         // Check for prerequisites first: most jobs have none, and on PostgreSQL `ReadOptions`
         // shares a connection with slow listings.
         if !self.prerequisites(job.summary.id, after_max.min(1)).await?.is_empty() {
@@ -125,14 +127,14 @@ impl Admin<'_> {
         let flow = self.flow(job.summary.id).await?;
         job.run = flow.run;
         job.version = flow_version(flow.version, !flow.steps.is_empty(), flow.run > flow.fresh_run);
-        Ok(Some((job, flow.steps)))
+        Ok((job, flow.steps))
     }
 
     /// Reads a job's [details](Self::details), what it waits for, and its steps.
     pub async fn inspect(self, job: JobId, after_max: usize) -> StoreResult<Option<Inspection>> {
-        let Some((mut job, steps)) = self.with_steps(job, after_max).await? else {
-            return Ok(None);
-        };
+        let Some(record) = self.record(job).await? else { return Ok(None) };
+        let started_attempts = record.attempts.clone();
+        let (mut job, steps) = self.with_steps(record, after_max).await?;
         let id = job.summary.id;
         let waits_for =
             self.waits(&[(&job.summary, job.options.queue.as_ref())]).await?.remove(&id);
@@ -144,7 +146,7 @@ impl Admin<'_> {
             steps: listed(&steps),
             child_handlers: self.child_handlers(&mailbox).await?,
             mailbox,
-            started_attempts: self.attempts(id).await?,
+            started_attempts,
         }))
     }
 
@@ -165,7 +167,7 @@ impl Admin<'_> {
 
     /// Reads a job's most recent failed attempts, and its current or final attempt.
     pub async fn attempts(self, job: JobId) -> StoreResult<Vec<AttemptRecord>> {
-        self.store.call(ReadAttempts { job }).await
+        Ok(self.record(job).await?.map(|record| record.attempts).unwrap_or_default())
     }
 
     /// Adds the options and wait reasons to one page of jobs.

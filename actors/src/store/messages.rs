@@ -31,7 +31,6 @@ use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
 };
 use meshwork_protocol::store::jobs::affinity::Route;
-use meshwork_protocol::store::jobs::attempts::ReadAttempts;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::jobs::output::{
@@ -314,7 +313,6 @@ store_handle! {
     list_ended: ListEnded,
     read_clock: ReadClock,
     prune_listed: PruneListed,
-    read_attempts: ReadAttempts,
     check_writes: CheckWrites,
     request_drain: RequestDrain,
     claims_of: ClaimsOf,

@@ -12,7 +12,6 @@ use meshwork_protocol::store::flows::mailbox::{MailSource, ReadMailbox};
 use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::flows::signals::PeekSignals;
 use meshwork_protocol::store::inspect::trace::{ReadChildEntries, ReadStepTimes};
-use meshwork_protocol::store::jobs::attempts::ReadAttempts;
 use meshwork_protocol::store::limits::bounds::SHARE_MAX;
 use meshwork_protocol::store::{
     Cancel, FinishedAttempt, Lookup, Prune, ReadJob, ReadPrerequisites, ReadSteps, ReadWaits,
@@ -230,7 +229,7 @@ async fn reads_by_the_id_of_a_duplicate_describe_the_original_job() {
             format!("{:?}", ask(&t.store, ReadFlow { job }).await),
             format!("{:?}", ask(&t.store, ReadMailbox { job }).await),
             format!("{:?}", ask(&t.store, PeekSignals { job, source }).await),
-            format!("{:?}", ask(&t.store, ReadAttempts { job }).await),
+            format!("{:?}", t.admin().attempts(job).await),
             format!("{:?}", ask(&t.store, ReadAncestry { job }).await),
             format!("{:?}", ask(&t.store, ReadStepTimes { job }).await),
             format!("{:?}", ask(&t.store, ReadChildEntries { job }).await),

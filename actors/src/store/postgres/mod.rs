@@ -76,7 +76,6 @@ use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
 };
 use meshwork_protocol::store::jobs::affinity::Route;
-use meshwork_protocol::store::jobs::attempts::ReadAttempts;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::jobs::output::{
@@ -341,7 +340,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadAncestry, PeekSignals, ReadEvents;
+    Leases, Write: ReadCensus, CheckWrites, ReadAncestry, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     Bulk, Write: ReadStepTimes, ReadChildEntries, FindBusySteps, FindCompensated;

@@ -9,6 +9,7 @@ use crate::id::{HandlerName, JobId, NodeId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::options::EnqueueOptions;
 use crate::progress::Progress;
+use crate::store::jobs::attempts::AttemptRecord;
 use crate::store::nodes::recovery::Charges;
 use crate::store::request::Request;
 
@@ -80,6 +81,8 @@ pub struct JobRecord {
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
+    /// The attempts in `errors`, followed by the current or final attempt.
+    pub attempts: Vec<AttemptRecord>,
     /// The job that has replaced this one: a newer job with the same debounce key. When the newer
     /// job finishes, this job gets the same outcome, unless this job was already dead.
     pub replaced_by: Option<JobId>,
@@ -124,8 +127,17 @@ pub struct JobDetails {
 
 impl From<JobRecord> for JobDetails {
     fn from(record: JobRecord) -> Self {
-        let JobRecord { summary, spec, affinity, charges, progress, result, errors, replaced_by } =
-            record;
+        let JobRecord {
+            summary,
+            spec,
+            affinity,
+            charges,
+            progress,
+            result,
+            errors,
+            replaced_by,
+            ..
+        } = record;
         Self {
             summary,
             options: EnqueueOptions::from(&*spec),
@@ -172,4 +184,82 @@ pub struct AttemptError {
     pub node: NodeId,
     /// The error message.
     pub error: String,
+}
+
+/// The stored timing and log of an attempt.
+#[derive(Clone, Debug)]
+pub struct AttemptColumns {
+    /// When the handler began.
+    pub started_ms: Option<u64>,
+    /// How long the handler ran, as measured by its node.
+    pub ran_ms: Option<u64>,
+    /// The log of a failed attempt.
+    pub log: Option<Arc<str>>,
+}
+
+/// Returns the errors and the attempts of a [`JobRecord`]. `failed` has the job's error rows, oldest
+/// first, and `latest` comes from the job's own row.
+pub fn attempt_history(
+    job: &JobSummary,
+    replaced_by: Option<JobId>,
+    failed: Vec<(AttemptError, AttemptColumns)>,
+    latest: AttemptColumns,
+) -> (Vec<AttemptError>, Vec<AttemptRecord>) {
+    use JobState::{Cancelled, Failed, Running, Succeeded};
+
+    let (mut errors, mut attempts) = (Vec::new(), Vec::new());
+    for (error, AttemptColumns { started_ms, ran_ms, log }) in failed {
+        let times = [started_ms, ran_ms, Some(error.at_ms)];
+        attempts.push(AttemptRecord::new(error.attempt, error.node.clone(), Failed, times, log));
+        errors.push(error);
+    }
+    // A replaced job takes its state from the job that ran in its place.
+    let has_run = matches!(job.state, Running | Succeeded | Cancelled) && replaced_by.is_none();
+    if has_run && let Some(node) = job.owner.clone() {
+        let times = [latest.started_ms, latest.ran_ms, job.finished_ms];
+        attempts.push(AttemptRecord::new(job.attempts, node, job.state, times, latest.log));
+    }
+    (errors, attempts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latest_attempt_is_listed_only_if_the_job_itself_ran_and_did_not_fail() {
+        let (id, node) = (JobId::from_bytes([1; 16]), NodeId::new("a").unwrap());
+        let listed = |state: JobState, owner: Option<&NodeId>, replaced_by: Option<JobId>| {
+            let job = JobSummary {
+                id,
+                handler: HandlerName::new("h").unwrap(),
+                tenant: Tenant::new("t").unwrap(),
+                key: None,
+                priority: 0,
+                state,
+                attempts: 2,
+                max_attempts: 2,
+                accepted_ms: 0,
+                due_in: None,
+                finished_ms: None,
+                owner: owner.cloned(),
+                error: None,
+            };
+            let error =
+                AttemptError { at_ms: 0, attempt: 1, node: node.clone(), error: "no".into() };
+            let columns = AttemptColumns { started_ms: None, ran_ms: None, log: None };
+            let failed = vec![(error, columns.clone())];
+            let (_, attempts) = attempt_history(&job, replaced_by, failed, columns);
+            attempts.iter().map(|it| (it.attempt, it.status)).collect::<Vec<_>>()
+        };
+        let first = (1, JobState::Failed);
+        for state in [JobState::Running, JobState::Succeeded, JobState::Cancelled] {
+            assert_eq!(listed(state, Some(&node), None), [first, (2, state)]);
+            assert_eq!(listed(state, Some(&node), Some(id)), [first]);
+            assert_eq!(listed(state, None, None), [first]);
+        }
+        for state in [JobState::Claimed, JobState::Failed, JobState::Dead] {
+            assert_eq!(listed(state, Some(&node), None), [first]);
+        }
+    }
 }

@@ -1,5 +1,4 @@
-//! The requests that start and finish a job's attempts, and that read their start times, durations
-//! and logs.
+//! The requests that start and finish a job's attempts, and the record of an attempt.
 //!
 //! A store records the time at which it starts a job. But a started job may wait for a slot, and
 //! its completion may wait for a batch. The node therefore corrects the timing with
@@ -14,25 +13,13 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::id::{JobId, NodeId, Owner};
+use crate::id::{NodeId, Owner};
 use crate::job::{Claim, Disposition, JobState};
 use crate::progress::Progress;
 use crate::store::request::Request;
 
 /// The number of most recent attempt errors that are kept per job.
 pub const ATTEMPT_ERRORS_MAX: usize = 10;
-
-/// Reads the last failed attempts of a job, and its current or final one.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadAttempts {
-    /// The job.
-    pub job: JobId,
-}
-
-impl Request for ReadAttempts {
-    /// The attempts, oldest first.
-    type Response = Vec<AttemptRecord>;
-}
 
 /// One attempt of a job. Times are in milliseconds since the Unix epoch, by the store's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

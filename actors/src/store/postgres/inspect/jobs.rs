@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::job::{JobState, Prerequisite};
 use meshwork_protocol::options::EnqueueOptions;
+use meshwork_protocol::store::inspect::jobs::{AttemptColumns, attempt_history};
 use meshwork_protocol::store::jobs::lookup::failure;
 use meshwork_protocol::store::nodes::recovery::Charges;
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, ReadJob, ReadOptions};
@@ -30,12 +31,15 @@ pub(crate) use summary_columns;
 const RECORD: &str = concat!(
     "SELECT meshwork.whole(s, j, c.steady_ms), ",
     summary_columns!(),
-    ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*, s.replaced_by
+    ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*, s.replaced_by,
+        s.started_ms, s.ran_ms::bigint
      FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id
      JOIN meshwork.nodes a ON a.seq = s.affinity LEFT JOIN meshwork.nodes o ON o.seq = s.owner
      CROSS JOIN meshwork.clock() c CROSS JOIN LATERAL (
         SELECT array_agg(e.at_ms ORDER BY e.token), array_agg(e.attempt ORDER BY e.token),
-            array_agg(n.id ORDER BY e.token), array_agg(e.error ORDER BY e.token)
+            array_agg(n.id ORDER BY e.token), array_agg(e.error ORDER BY e.token),
+            array_agg(e.started_ms ORDER BY e.token), array_agg(e.ran_ms::bigint ORDER BY e.token),
+            array_agg(e.log ORDER BY e.token)
         FROM meshwork.attempt_errors e JOIN meshwork.nodes n ON n.seq = e.node WHERE e.job = j.id
      ) e
      WHERE j.id = $1"
@@ -92,15 +96,20 @@ impl Read for ReadJob {
         let Some(row) = rows.first() else { return Ok(None) };
         let rest = 1 + SUMMARY;
         let charge = |at: usize| Ok::<_, RowError>(u32::try_from(row.try_get::<_, i32>(at)?)?);
+        let (summary, failed) = (summary(row, 1)?, failed_attempts(row, rest + 5)?);
+        let replaced_by = row.try_get::<_, Option<_>>("replaced_by")?.map(job_id);
+        let latest = attempt_columns(row.try_get("started_ms")?, row.try_get("ran_ms")?, None);
+        let (errors, attempts) = attempt_history(&summary, replaced_by, failed, latest);
         Ok(Some(JobRecord {
-            summary: summary(row, 1)?,
+            summary,
             spec: EncodedJob::new(row.try_get(0)?)?.job(None)?.spec,
-            replaced_by: row.try_get::<_, Option<_>>("replaced_by")?.map(job_id),
+            replaced_by,
             affinity: NodeId::new(row.try_get::<_, &str>(rest)?)?,
             charges: Charges { crashes: charge(rest + 1)?, lapses: charge(rest + 2)? },
             result: row.try_get::<_, Option<&str>>(rest + 3)?.map(Into::into),
             progress: progress(row, rest + 4)?,
-            errors: errors(row, rest + 5)?,
+            errors,
+            attempts,
         }))
     }
 }
@@ -132,16 +141,24 @@ impl Read for ReadOptions {
     }
 }
 
-/// Decodes the attempt errors from four parallel arrays, starting at column `at`. The arrays are
-/// NULL if there are no errors.
-fn errors(row: &Row, at: usize) -> Result<Vec<AttemptError>, RowError> {
+/// Decodes the failed attempts from seven arrays of equal length, starting at column `at`. The
+/// arrays are NULL if no attempt has failed.
+fn failed_attempts(row: &Row, at: usize) -> Result<Vec<(AttemptError, AttemptColumns)>, RowError> {
     let Some(times) = row.try_get::<_, Option<Vec<i64>>>(at)? else { return Ok(Vec::new()) };
     let (attempts, nodes): (Vec<i32>, Vec<&str>) = (row.try_get(at + 1)?, row.try_get(at + 2)?);
-    let errors: Vec<String> = row.try_get(at + 3)?;
-    let all = times.into_iter().zip(attempts).zip(nodes.into_iter().zip(errors));
-    let error = |((at_ms, attempt), (node, error))| {
-        let (at_ms, attempt) = (unsigned(at_ms)?, u32::try_from(attempt)?);
-        Ok(AttemptError { at_ms, attempt, node: NodeId::new(node)?, error })
+    let errors: Vec<&str> = row.try_get(at + 3)?;
+    let [started, ran]: [Vec<Option<i64>>; 2] = [row.try_get(at + 4)?, row.try_get(at + 5)?];
+    let logs: Vec<Option<&str>> = row.try_get(at + 6)?;
+    let failed = |n: usize| {
+        let (at_ms, attempt) = (unsigned(times[n])?, u32::try_from(attempts[n])?);
+        let (node, error) = (NodeId::new(nodes[n])?, errors[n].to_owned());
+        let columns = attempt_columns(started[n], ran[n], logs[n]);
+        Ok((AttemptError { at_ms, attempt, node, error }, columns))
     };
-    all.map(error).collect()
+    (0..times.len()).map(failed).collect()
+}
+
+fn attempt_columns(started: Option<i64>, ran: Option<i64>, log: Option<&str>) -> AttemptColumns {
+    let ms = |column: Option<i64>| unsigned(column?).ok();
+    AttemptColumns { started_ms: ms(started), ran_ms: ms(ran), log: log.map(Into::into) }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
+use meshwork_protocol::store::inspect::jobs::{AttemptColumns, attempt_history};
 use meshwork_protocol::store::jobs::lookup::failure;
 use meshwork_protocol::store::nodes::recovery::Charges;
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, ReadJob, ReadOptions};
@@ -22,12 +23,12 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 const RECORD: &str = "
     SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, a.id, s.crashes,
-        s.lapses, s.result, s.progress, s.replaced_by
+        s.lapses, s.result, s.progress, s.replaced_by, s.started_ms, s.ran_ms, NULL AS log
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq
     JOIN nodes a ON a.seq = s.affinity LEFT JOIN nodes o ON o.seq = s.owner
     WHERE j.id = ?1";
 const ERRORS: &str = "
-    SELECT e.at_ms, e.attempt, n.id, e.error
+    SELECT e.at_ms, e.attempt, n.id, e.error, e.started_ms, e.ran_ms, e.log
     FROM attempt_errors e JOIN nodes n ON n.seq = e.node WHERE e.seq = ?1 ORDER BY e.token";
 
 /// Reads a summary from the first columns of [`RECORD`].
@@ -57,6 +58,11 @@ pub(crate) fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary
     })
 }
 
+fn attempt_columns(row: &Row<'_>, at: usize) -> rusqlite::Result<AttemptColumns> {
+    let (started_ms, ran_ms) = (unsigned(row, at).ok(), unsigned(row, at + 1).ok());
+    Ok(AttemptColumns { started_ms, ran_ms, log: row.get(at + 2)? })
+}
+
 impl Operation for ReadJob {
     const PRECEDENCE: Precedence = Precedence::Read;
 
@@ -69,24 +75,28 @@ impl Operation for ReadJob {
         let job = stored_id(tx, &self.job)?;
         let mut rows = record.query([job.as_bytes()])?;
         let Some(row) = rows.next()? else { return Ok(Ok(None)) };
-        let errors = tx
+        let failed = tx
             .connection
             .prepare_cached(ERRORS)?
             .query_map([row.get::<_, i64>(0)?], |row| {
                 let (at_ms, attempt) = (unsigned(row, 0)?, row.get(1)?);
                 let (node, error) = (name(row, 2, NodeId::new)?, row.get(3)?);
-                Ok(AttemptError { at_ms, attempt, node, error })
+                Ok((AttemptError { at_ms, attempt, node, error }, attempt_columns(row, 4)?))
             })?
             .collect::<rusqlite::Result<_>>()?;
+        let (summary, latest) = (summary(tx, row)?, attempt_columns(row, 21)?);
+        let replaced_by = row.get::<_, Option<_>>("replaced_by")?.map(JobId::from_bytes);
+        let (errors, attempts) = attempt_history(&summary, replaced_by, failed, latest);
         Ok(Ok(Some(JobRecord {
-            summary: summary(tx, row)?,
+            summary,
             spec: read_claimed_job(tx, job)?.spec,
             affinity: name(row, 15, NodeId::new)?,
             charges: Charges { crashes: row.get(16)?, lapses: row.get(17)? },
             result: row.get(18)?,
             progress: progress(row, 19)?,
             errors,
-            replaced_by: row.get::<_, Option<_>>("replaced_by")?.map(JobId::from_bytes),
+            attempts,
+            replaced_by,
         })))
     }
 }

@@ -2,20 +2,15 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::Disposition;
 use meshwork_protocol::store::flows::signals::Receiver;
-use meshwork_protocol::store::jobs::attempts::{
-    ATTEMPT_ERRORS_MAX, AttemptDetails, AttemptRecord, ReadAttempts,
-};
+use meshwork_protocol::store::jobs::attempts::{ATTEMPT_ERRORS_MAX, AttemptDetails};
 use meshwork_protocol::store::{Finish, FinishedAttempt, NoteProgress, Start, Unstart};
 use meshwork_protocol::time::micros;
-use rusqlite::{OptionalExtension, Row, ToSql};
+use rusqlite::{OptionalExtension, ToSql};
 
-use super::duplicates::stored_id;
-use super::lookup::state;
 use super::settle::may_have_ended;
-use crate::store::sqlite::columns::{name, number, unsigned};
+use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::flows::mailbox;
 use crate::store::sqlite::limits::gates::debit;
@@ -277,32 +272,4 @@ pub(crate) fn note_error(
     ))?;
     tx.connection.prepare_cached(FORGET_ERRORS)?.execute((seq, ATTEMPT_ERRORS_MAX as i64))?;
     Ok(())
-}
-
-const ATTEMPTS: &str = sql!("
-    SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
-        SELECT token, attempt, node, " FAILED " AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
-        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)
-        UNION ALL SELECT NULL, attempts, owner, state, started_ms, ran_ms, finished_ms, NULL FROM job_states
-        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" RUNNING ", " SUCCEEDED ", " CANCELLED ") AND replaced_by IS NULL
-    ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST");
-
-impl Operation for ReadAttempts {
-    const PRECEDENCE: Precedence = Precedence::Read;
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let id = stored_id(tx, &self.job)?;
-        let record = |row: &Row<'_>| {
-            let times = [3, 4, 5].map(|column| unsigned(row, column).ok());
-            Ok(AttemptRecord::new(
-                row.get(0)?,
-                name(row, 1, NodeId::new)?,
-                state(row, 2)?,
-                times,
-                row.get(6)?,
-            ))
-        };
-        let mut read = tx.connection.prepare_cached(ATTEMPTS)?;
-        read.query_map([id.as_bytes()], record)?.collect::<rusqlite::Result<_>>().map(Ok)
-    }
 }

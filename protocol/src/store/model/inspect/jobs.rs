@@ -6,20 +6,29 @@ use crate::job::{JobState, Prerequisite};
 use crate::options::EnqueueOptions;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
-use crate::store::inspect::jobs::{JobRecord, JobSummary, ReadJob, ReadOptions};
+use crate::store::inspect::jobs::{
+    AttemptColumns, JobRecord, JobSummary, ReadJob, ReadOptions, attempt_history,
+};
 use crate::store::model::{Apply, JobTable, TableRow};
 
 impl Apply<ReadJob> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadJob) -> StoreResult<Option<JobRecord>> {
-        let row = self.seqs.get(&m.job).and_then(|seq| self.rows.get(seq));
-        Ok(row.map(|row| JobRecord {
-            summary: row.summary(now),
+        let Some(row) = self.seqs.get(&m.job).and_then(|seq| self.rows.get(seq)) else {
+            return Ok(None);
+        };
+        let summary = row.summary(now);
+        let latest = AttemptColumns { started_ms: row.started_ms, ran_ms: row.ran_ms, log: None };
+        let (errors, attempts) =
+            attempt_history(&summary, row.replaced_by, row.errors.clone(), latest);
+        Ok(Some(JobRecord {
+            summary,
             spec: row.spec.clone(),
             affinity: row.affinity.clone(),
             charges: row.charges,
             progress: row.progress.clone(),
             result: row.result.clone(),
-            errors: row.errors.iter().map(|(error, _)| error.clone()).collect(),
+            errors,
+            attempts,
             replaced_by: row.replaced_by,
         }))
     }

@@ -5,8 +5,7 @@ use crate::job::{Disposition, FinalCause, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::attempts::{
-    AttemptDetails, AttemptRecord, Finish, FinishedAttempt, NoteProgress, ReadAttempts, Start,
-    Unstart,
+    AttemptDetails, Finish, FinishedAttempt, NoteProgress, Start, Unstart,
 };
 use crate::store::model::{Apply, JobTable, TableRow};
 use crate::time::micros;
@@ -149,21 +148,5 @@ impl JobTable {
             }
         });
         finished.is_some()
-    }
-}
-
-impl Apply<ReadAttempts> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ReadAttempts) -> StoreResult<Vec<AttemptRecord>> {
-        use JobState::{Cancelled, Running, Succeeded};
-
-        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
-            return Ok(Vec::new());
-        };
-        let has_run =
-            matches!(row.state, Running | Succeeded | Cancelled) && row.replaced_by.is_none();
-        let times = [row.started_ms, row.ran_ms, row.state.is_final().then_some(row.finished_ms)];
-        let last = row.owner.clone().filter(|_| has_run);
-        let last = last.map(|node| AttemptRecord::new(row.attempts, node, row.state, times, None));
-        Ok(row.errors.iter().map(|(_, failed)| failed.clone()).chain(last).collect())
     }
 }

@@ -9,8 +9,8 @@ use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{ClaimedJob, FinalCause, JobSpec, JobState, Permit};
 use crate::progress::Progress;
 use crate::store::clock::{DueTime, StoreTime};
-use crate::store::inspect::jobs::AttemptError;
-use crate::store::jobs::attempts::{ATTEMPT_ERRORS_MAX, AttemptDetails, AttemptRecord};
+use crate::store::inspect::jobs::{AttemptColumns, AttemptError};
+use crate::store::jobs::attempts::{ATTEMPT_ERRORS_MAX, AttemptDetails};
 use crate::store::jobs::claims::DueJob;
 use crate::store::jobs::defaults::Inherits;
 use crate::store::jobs::lookup::{JobRow, failure, outcome};
@@ -77,7 +77,7 @@ pub(crate) struct TableRow {
     /// The latest progress that the handler reported.
     pub(crate) progress: Option<Progress>,
     /// The errors of the job's most recent attempts.
-    pub(crate) errors: Vec<(AttemptError, AttemptRecord)>,
+    pub(crate) errors: Vec<(AttemptError, AttemptColumns)>,
     /// See [`StoredFlow`](crate::store::flows::runs::StoredFlow) for `run`, `fresh_run` and `version`.
     pub(crate) run: u32,
     pub(crate) fresh_run: u32,
@@ -125,15 +125,12 @@ impl TableRow {
             self.errors.remove(0);
         }
         let (at_ms, attempt, error) = (now.unix_ms, self.attempts, error.into());
-        let times = [self.began_ms(run), run.map(|it| it.ran_ms.into()), Some(at_ms)];
-        let record = AttemptRecord::new(
-            attempt,
-            node.clone(),
-            JobState::Failed,
-            times,
-            run.and_then(|it| it.log.clone()),
-        );
-        self.errors.push((AttemptError { at_ms, attempt, node, error }, record));
+        let columns = AttemptColumns {
+            started_ms: self.began_ms(run),
+            ran_ms: run.map(|it| it.ran_ms.into()),
+            log: run.and_then(|it| it.log.clone()),
+        };
+        self.errors.push((AttemptError { at_ms, attempt, node, error }, columns));
     }
 
     /// Returns when the handler of the latest attempt began.

@@ -10,7 +10,6 @@ use meshwork_protocol::store::actors::bounds::MESSAGE_KEPT;
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
-use meshwork_protocol::store::jobs::attempts::ReadAttempts;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 use meshwork_protocol::trace::TraceContext;
@@ -33,7 +32,7 @@ pub(super) async fn direct_actor_calls_are_recorded_as_succeeded_jobs(t: Subject
 
     let job = ask(&t.store, ReadJob { job: id(7) }).await.unwrap().unwrap();
     assert_eq!((&*job.spec, job.result), (&call, Some("7".into())));
-    let run = ask(&t.store, ReadAttempts { job: id(7) }).await.unwrap().remove(0);
+    let run = t.admin().attempts(id(7)).await.unwrap().remove(0);
     assert_eq!((run.attempt, &run.node, run.status), (1, &b.node, JobState::Succeeded));
     assert_eq!(
         [run.started_ms, run.duration_ms, run.ended_ms],

@@ -8,7 +8,7 @@ use meshwork_actors::store::rollups::{self, RollupWriter};
 use meshwork_protocol::history::{HistoryFilter, Period, Rollup};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
-use meshwork_protocol::store::jobs::attempts::{AttemptDetails, ReadAttempts};
+use meshwork_protocol::store::jobs::attempts::AttemptDetails;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 
@@ -31,7 +31,7 @@ pub(super) async fn attempt_record_has_the_start_time_and_duration_that_its_node
     ask(&t.store, Finish { runs: vec![run(1), run(2)], ..Finish::new(ends) }).await.unwrap();
     let mut all = Vec::new();
     for n in 1..=6 {
-        let attempts = ask(&t.store, ReadAttempts { job: id(n) }).await.unwrap().into_iter();
+        let attempts = t.admin().attempts(id(n)).await.unwrap().into_iter();
         all.extend(
             attempts
                 .map(|it| (it.status, it.started_ms.unwrap() - START_MS, it.duration_ms, it.log)),

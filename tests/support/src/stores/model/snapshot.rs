@@ -10,7 +10,6 @@ use meshwork_protocol::store::inspect::actors::ReadActors;
 use meshwork_protocol::store::inspect::census::{CensusRow, ReadCensus};
 use meshwork_protocol::store::inspect::search::Walk;
 use meshwork_protocol::store::inspect::waits::WaitReason;
-use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 use meshwork_protocol::store::jobs::output::{ChunkSelection, ReadOutput};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::limits::rules::LimitStatus;
@@ -45,7 +44,7 @@ pub(super) type Overview = (
     Counts,
     Vec<LeaseRow>,
     [Upcoming; 2],
-    Vec<(Option<JobRecord>, PrerequisitePage, Vec<AttemptRecord>)>,
+    Vec<(Option<JobRecord>, PrerequisitePage)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<NodeStatus>,
@@ -57,11 +56,7 @@ pub(super) async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overvie
     for &job in detailed {
         let record = ask(&t.store, ReadJob { job }).await.unwrap();
         let awaited = ReadPrerequisites { job, from: 0, max: 2 };
-        let attempts = match record {
-            Some(_) => t.admin().attempts(job).await.unwrap(),
-            None => Vec::new(),
-        };
-        records.push((record, ask(&t.store, awaited).await.unwrap(), attempts));
+        records.push((record, ask(&t.store, awaited).await.unwrap()));
     }
     let jobs: BTreeSet<_> = (0..JOBS).map(id).chain(detailed.iter().copied()).collect();
     let next_due = async |name| ask(&t.store, NextDue::of(node(name))).await.unwrap();
