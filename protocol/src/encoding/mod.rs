@@ -39,6 +39,16 @@ impl Halted {
     pub fn matches(state: JobState, due_in: Duration) -> bool {
         state == JobState::Failed && due_in > Self::HORIZON
     }
+
+    /// Returns the last due time that is not [distant](Self::is_distant), to bound an index range.
+    pub fn horizon_ms(now_ms: u64) -> u64 {
+        now_ms.saturating_add(Self::HORIZON.as_millis() as u64)
+    }
+
+    /// Returns `true` if a due time is beyond the horizon. Both times are on the monotonic clock.
+    pub fn is_distant(due_ms: u64, now_ms: u64) -> bool {
+        due_ms > Self::horizon_ms(now_ms)
+    }
 }
 
 /// Why a flow is suspended. The flow is stored as a scheduled job whose error gives the reason.
@@ -76,6 +86,12 @@ impl Suspension {
     /// Returns `error` if it is the reason for a suspension.
     pub fn reason(state: JobState, error: Option<&str>) -> Option<&str> {
         Self::of(state, error).and(error)
+    }
+
+    /// Returns the signals or children that a stored `reason` names, as in ``signal `paid` ``.
+    pub fn event(reason: &str) -> Option<&str> {
+        Self::of(JobState::Scheduled, Some(reason))?;
+        reason.strip_prefix(Self::WAITING_FOR)?.strip_prefix("the ")
     }
 
     /// Returns the reason to store for a flow that sleeps in `step`.

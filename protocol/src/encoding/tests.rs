@@ -16,6 +16,8 @@ fn halted_flow_is_failed_and_due_beyond_the_horizon() {
         assert_eq!(Halted::matches(state, Halted::DELAY), state == JobState::Failed);
         assert!(!Halted::matches(state, Halted::HORIZON));
     }
+    assert!(!Halted::is_distant(31_536_000_000_007, 7));
+    assert!(Halted::is_distant(31_536_000_000_008, 7));
 }
 
 #[test]
@@ -29,8 +31,10 @@ fn suspended_flow_is_scheduled_with_a_frozen_reason() {
         assert_eq!(reason, stored);
         assert_eq!(Suspension::of(JobState::Scheduled, Some(stored)), Some(kind));
         assert_eq!(Suspension::of(JobState::Failed, Some(stored)), None);
+        assert_eq!(Suspension::event(stored), stored.strip_prefix("waiting for the "));
     }
     assert_eq!(Suspension::of(JobState::Scheduled, Some("waiting for stock")), None);
+    assert_eq!(Suspension::event("waiting for the courier"), None);
 }
 
 #[test]

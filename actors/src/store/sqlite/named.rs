@@ -22,11 +22,14 @@ macro_rules! sql {
     (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
-    // The states of `meshwork_protocol::encoding`. `$horizon_ms` is the current time plus
-    // `Halted::HORIZON`, and `$phrase` is `Unreadable::PHRASE`.
-    (@ {IS_HALTED($state:literal, $due_ms:literal, $horizon_ms:literal)}) => {
-        concat!($state, " = ", sql!(@ FAILED), " AND ", $due_ms, " > ", $horizon_ms)
+    // The states of `meshwork_protocol::encoding`. `$now_ms` is on the monotonic clock, and
+    // `$phrase` is `Unreadable::PHRASE`.
+    (@ {IS_HALTED($state:literal, $due_ms:literal, $now_ms:literal)}) => {
+        concat!($state, " = ", sql!(@ FAILED), " AND ", sql!(@ {IS_DISTANT($due_ms, $now_ms)}))
     };
+    (@ {IS_DISTANT($due_ms:literal, $now_ms:literal)}) => { concat!($due_ms, " > ", $now_ms, " + ", sql!(@ HORIZON_MS)) };
+    (@ {NOT_DISTANT($due_ms:literal, $now_ms:literal)}) => { concat!($due_ms, " <= ", $now_ms, " + ", sql!(@ HORIZON_MS)) };
+    (@ HORIZON_MS) => { "31536000000000" };
     (@ {IS_UNREADABLE($error:literal, $phrase:literal)}) => { concat!("instr(", $error, ", ", $phrase, ")") };
     (@ {IS_TIMER($origin:literal)}) => { concat!($origin, " = '(timer)'") };
     (@ {IS_SIGNAL($source:literal)}) => { concat!($source, " GLOB 'signal *'") };
@@ -65,7 +68,7 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use meshwork_protocol::encoding::{MailKind, TimerOrigin};
+    use meshwork_protocol::encoding::{Halted, MailKind, TimerOrigin};
     use meshwork_protocol::job::JobState;
 
     /// Splits source code into words, parameters, operators and punctuation, without comments.
@@ -150,7 +153,9 @@ mod tests {
     #[test]
     fn predicates_use_the_same_encodings_as_rust() {
         let glob = |kind: MailKind| format!("x GLOB '{}'", kind.encode("*"));
-        assert_eq!(sql!({ IS_HALTED("state", "due_ms", "?1") }), "state = 5 AND due_ms > ?1");
+        let horizon = format!("?1 + {}", Halted::HORIZON.as_millis());
+        assert_eq!(sql!({ IS_HALTED("s", "x", "?1") }), format!("s = 5 AND x > {horizon}"));
+        assert_eq!(sql!({ NOT_DISTANT("x", "?1") }), format!("x <= {horizon}"));
         assert_eq!(sql!({ IS_TIMER("x") }), format!("x = '{}'", TimerOrigin::Timer.node()));
         assert_eq!(sql!({ IS_SIGNAL("x") }), glob(MailKind::Signal));
         assert_eq!(sql!({ IS_CHILD("x") }), glob(MailKind::Child));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::status::{JobStatus, Readiness};
-use crate::encoding::Halted;
 use crate::handlers::HandlersDigest;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobState;
@@ -157,7 +156,8 @@ pub enum CensusPart {
     Overdue,
     /// A lane's jobs that a limit has parked.
     Parked,
-    /// A lane's scheduled and failed jobs that are due after [`distant_ms`]. The failed ones are
+    /// A lane's scheduled and failed jobs whose due time is
+    /// [distant](crate::encoding::Halted::is_distant). The failed ones are
     /// halted flows. They are counted separately, so that a bounded scan finds them even among many
     /// sleeping flows.
     Distant,
@@ -198,11 +198,6 @@ impl CensusPart {
         };
         Some((part, JobStatus::of(state, readiness)))
     }
-}
-
-/// Returns the time on the monotonic clock after which a job is in [`CensusPart::Distant`].
-pub fn distant_ms(now: StoreTime) -> u64 {
-    now.after(Halted::HORIZON.as_millis() as u64).ms
 }
 
 /// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness and

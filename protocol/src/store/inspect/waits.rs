@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::jobs::JobSummary;
+use crate::encoding::Suspension;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::obstacle::Obstacle;
@@ -90,9 +91,7 @@ impl WaitReason {
     /// Returns the signals or children that a suspended flow waits for, as a phrase.
     pub fn event(&self) -> Option<&str> {
         let Self::Snooze { reason } = self else { return None };
-        reason
-            .strip_prefix("waiting for the ")
-            .filter(|event| event.starts_with("signal `") || event.starts_with("children of `"))
+        Suspension::event(reason)
     }
 
     /// Returns the obstacles that `nodes` report for a job in `queue`. Each obstacle is listed

@@ -74,12 +74,11 @@ const OVERDUE: &str = tallies!(
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms <= c.unix_ms")
 );
 const PARKED_JOBS: &str = tallies!(later!("s.due_by = {PARKED}"));
-/// Tallies [`CensusPart::Distant`]: jobs that are due more than `$4` ms from now.
 const DISTANT: &str =
-    tallies!(later!("s.due_by = {MONOTONIC_CLOCK} AND s.due_ms > c.steady_ms + $4"));
+    tallies!(later!("s.due_by = {MONOTONIC_CLOCK} AND {IS_DISTANT(s, c.steady_ms)}"));
 const LATER: &str = tallies!(
     later!(
-        "s.due_by = {MONOTONIC_CLOCK} AND s.due_ms > c.steady_ms AND s.due_ms <= c.steady_ms + $4 UNION ALL "
+        "s.due_by = {MONOTONIC_CLOCK} AND s.due_ms > c.steady_ms AND {NOT_DISTANT(s, c.steady_ms)} UNION ALL "
     ),
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms > c.unix_ms UNION ALL "),
     later!("s.due_by >= {BEHIND} AND s.due_by < {PARKED} UNION ALL "),
@@ -198,7 +197,7 @@ fn tally(row: &Row) -> Result<Option<JobTally>, RowError> {
     let due_by: i16 = row.try_get("due_by")?;
     let due_ms = number("due_ms").unwrap_or(0);
     let (readiness, due_for) = read_due(now, due_by.into(), due_ms);
-    let is_distant = due_by == 1 && due_ms > distant_ms(now);
+    let is_distant = due_by == 1 && Halted::is_distant(due_ms, now.monotonic_ms);
     let state = state(row.try_get("state")?, row.try_get("runs")?).ok();
     let class =
         state.and_then(|state| CensusPart::of(state, readiness, due_by == PARKED, is_distant));
@@ -357,7 +356,7 @@ impl Read for ScanJobs {
         };
         let lanes = self.lanes.iter().filter_map(|lane| i32::try_from(lane.id).ok());
         let lanes: Vec<i32> = lanes.chain((!self.part.has_lanes()).then_some(0)).collect();
-        query!(sql, lanes, self.max as i64, self.by_tenant, Halted::HORIZON.as_millis() as i64)
+        query!(sql, lanes, self.max as i64, self.by_tenant)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<JobTally>, RowError> {

@@ -12,12 +12,12 @@
 //! | `$20`, `$21` | the highest sequence number to match, and whether to return previews |
 //! | `$22` | a pattern for the part of an error that may be searched |
 //! | `$23` | a cutoff time; jobs with a later step are excluded |
-//! | `$24`, `$25` | the minimum delay (set to match only halted flows), and the flow version |
+//! | `$24`, `$25` | whether only halted flows match, and the flow version |
 //! | `$26` to `$28` | the unique key, and the key and value of metadata |
 //! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
 //! | `$31` to `$35` | the interval of a `During`, and its three flags |
 
-use meshwork_protocol::encoding::{Halted, Suspension};
+use meshwork_protocol::encoding::Suspension;
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::inspect::search::{
@@ -105,7 +105,7 @@ macro_rules! scan {
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
                         AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23
                             AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
-                        AND ($24 IS NULL OR {IS_HALTED(s, (SELECT steady_ms FROM c) + $24)})
+                        AND (NOT $24 OR {IS_HALTED(s, (SELECT steady_ms FROM c))})
                         AND ($25 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $25 AND (s.run > coalesce(s.fresh_run, 1)
                             OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
                         AND ($26 IS NULL OR s.unique_key = $26) AND ($27 IS NULL OR s.metadata::json ->> $27 = $28)
@@ -357,7 +357,7 @@ fn query(scan: &Scan) -> Query<'static> {
         scan.has_previews,
         query.ignores_quotes.then(before_quotes_pattern),
         scan.steps_until_ms,
-        query.halted.then_some(Halted::HORIZON.as_millis() as i64),
+        query.halted,
         query.version.map(i64::from),
         query.unique.as_deref().map(|key| text(key).into_owned()),
         query.metadata.as_ref().map(|(key, _)| text(key).into_owned()),

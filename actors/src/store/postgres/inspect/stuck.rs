@@ -1,6 +1,6 @@
 //! Executes [`FindStuck`].
 
-use meshwork_protocol::encoding::{Halted, Unreadable};
+use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use tokio_postgres::Row;
 
@@ -8,19 +8,18 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, job_id, millis};
 
-/// Selects jobs that may be stuck. Each branch of the union reads the first entries of one index. A
-/// flow is halted if it is due more than `$7` ms from now.
+/// Selects jobs that may be stuck. Each branch of the union reads the first entries of one index.
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,
         CASE WHEN {IS_UNREADABLE(s.error, $1)} THEN s.error END, s.state = {DEAD},
-        NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c) + $7)}
+        NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c))}
     FROM (
         (SELECT s.*, false AS is_behind FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
         UNION ALL SELECT f.*, false FROM c CROSS JOIN (
             SELECT s.* FROM meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
-        ) f WHERE f.state = {FAILED} AND f.due_ms <= c.steady_ms + $7
-        UNION ALL SELECT u.*, false FROM (SELECT job FROM meshwork.dead_undos ORDER BY job DESC LIMIT $8) d
+        ) f WHERE f.state = {FAILED} AND {NOT_DISTANT(f, c.steady_ms)}
+        UNION ALL SELECT u.*, false FROM (SELECT job FROM meshwork.dead_undos ORDER BY job DESC LIMIT $7) d
         CROSS JOIN LATERAL (SELECT s.* FROM meshwork.job_states s WHERE s.id = d.job OFFSET 0) u WHERE u.state = {DEAD}
         UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
             (
@@ -29,9 +28,9 @@ const STUCK: &str = "
             ) UNION ALL (
                 SELECT s.*, false FROM meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {MONOTONIC_CLOCK}
-                    AND s.due_ms > c.steady_ms + $7 ORDER BY s.due_ms LIMIT $4
+                    AND {IS_DISTANT(s, c.steady_ms)} ORDER BY s.due_ms LIMIT $4
             ) UNION ALL SELECT n.* FROM (
-                VALUES ({MONOTONIC_CLOCK}, c.steady_ms + $7), ({BEHIND} | {MONOTONIC_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
+                VALUES ({MONOTONIC_CLOCK}, {HALT_HORIZON(c.steady_ms)}), ({BEHIND} | {MONOTONIC_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
             ) r(due_by, until_ms) CROSS JOIN LATERAL (
                 SELECT s.*, r.due_by >= {BEHIND} FROM meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = r.due_by
@@ -72,7 +71,6 @@ impl Read for FindStuck {
             depth,
             held,
             failed,
-            millis(Halted::HORIZON),
             self.compensations_max as i64
         )
     }

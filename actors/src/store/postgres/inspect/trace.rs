@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sorted::{SortedMap, SortedSet};
@@ -16,7 +15,7 @@ use tokio_postgres::Row;
 
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
-use crate::store::postgres::rows::{RowError, job_id, millis, unsigned, uuid};
+use crate::store::postgres::rows::{RowError, job_id, unsigned, uuid};
 
 const TIMES: &str = "
     SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms), t.has_undo IS TRUE
@@ -27,14 +26,14 @@ const TIMES: &str = "
 const CHILD_ENTRIES: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms - c.steady_ms + c.unix_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL,
         (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer)::bigint, m.outcome,
-        ({IS_HALTED(s, c.steady_ms + $2)}) IS TRUE
+        ({IS_HALTED(s, c.steady_ms)}) IS TRUE
     FROM meshwork.clock() c CROSS JOIN (
         SELECT DISTINCT ON (source, id) source, id, seq, at_ms, ready_ms, is_read, is_attached, child,
             CASE WHEN {IS_CHILD(source)} THEN substr(payload, 1, 3) END AS outcome
         FROM meshwork.mail WHERE job = $1 AND {NOT_ADOPTED(source)} ORDER BY source, id, is_read DESC, seq
     ) m LEFT JOIN LATERAL (
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
-    ) s ON true ORDER BY m.seq LIMIT $3";
+    ) s ON true ORDER BY m.seq LIMIT $2";
 
 /// Finds the steps with a busy descendant. A descendant is busy if it is running or still has to be
 /// compensated. `meshwork.lock_discarded` uses the same condition.
@@ -80,7 +79,7 @@ impl Read for ReadStepTimes {
 
 impl Read for ReadChildEntries {
     fn query(&self) -> Query<'_> {
-        query!(CHILD_ENTRIES, uuid(&self.job), millis(Halted::HORIZON), TRACED_MAIL_MAX as i64)
+        query!(CHILD_ENTRIES, uuid(&self.job), TRACED_MAIL_MAX as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<ChildEntry>, RowError> {

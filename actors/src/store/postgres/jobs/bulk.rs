@@ -7,7 +7,6 @@
 use std::collections::HashSet;
 
 use actix_rt::time::Instant;
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::jobs::bulk::SUSPENSION_LAG_MAX_MS;
@@ -20,7 +19,7 @@ use super::retention::DELETE;
 use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::maintenance::{catch_up, settle_rest};
 use crate::store::postgres::query::query;
-use crate::store::postgres::rows::{millis, number, uuid};
+use crate::store::postgres::rows::{number, uuid};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::{Task, change};
 
@@ -31,9 +30,8 @@ const AWAIT_SINGLE: &str = "
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT 1 FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
-/// Makes the jobs `$1` due now. If `$2` is not zero, only failed jobs that are due more than `$2`
-/// ms from now are changed. It chooses which of a flow's sleeps to end in the same way as
-/// `skipped_ms`, and ends the backoffs of all its steps.
+/// Makes the jobs `$1` due now. If `$2` is true, only halted flows are changed. It chooses which of
+/// a flow's sleeps to end in the same way as `skipped_ms`, and ends the backoffs of all its steps.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (
@@ -41,7 +39,8 @@ const RUN_NOW: &str = "
             s.due_ms - (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c) AS snooze_ms
         FROM meshwork.job_states s
         WHERE s.id = ANY ($1) AND s.state + 0 IN ({SCHEDULED}, {FAILED}) AND s.due_by < {BEHIND}
-            AND ($2 = 0 OR s.state + 0 = {FAILED}) AND s.due_ms > $2 + (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
+            AND (NOT $2 OR ({IS_HALTED(s, (SELECT steady_ms FROM c))}) IS TRUE)
+            AND s.due_ms > (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
         FOR NO KEY UPDATE OF s SKIP LOCKED
     ),
     woken AS (
@@ -77,12 +76,11 @@ impl Task for RunNow {
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
-        let horizon_ms = if self.only_halted { millis(Halted::HORIZON) } else { 0 };
         let run_now = async |conn: &PgConnection| {
             let queries = [
                 query!(AWAIT_SINGLE, &*ids),
                 query!(NUDGE),
-                query!(RUN_NOW, &*ids, horizon_ms, number(SUSPENSION_LAG_MAX_MS)),
+                query!(RUN_NOW, &*ids, self.only_halted, number(SUSPENSION_LAG_MAX_MS)),
             ];
             let rows = conn.commit(&queries).await?;
             changed(&self.jobs, &rows[2..])

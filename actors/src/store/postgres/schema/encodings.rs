@@ -5,22 +5,27 @@
 //! expand to plain text instead of function calls, so that the planner can match them with partial
 //! indexes. No parentheses are added: use the `NOT_` form to negate a predicate.
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::JobState;
 
 use super::transitions::split_call;
 
 const SCHEDULED: u8 = JobState::Scheduled.number();
 const FAILED: u8 = JobState::Failed.number();
+const HORIZON_MS: u128 = Halted::HORIZON.as_millis();
 
 /// Returns the SQL for `call`, which is the text between the braces. An argument must not contain a
 /// comma or a brace.
 pub(super) fn expand(call: &str) -> Option<String> {
     let (name, arguments) = split_call(call)?;
     Some(match (name, &arguments[..]) {
-        // `row` is a row of `job_states`. `horizon_ms` is the current time plus `Halted::HORIZON`.
-        ("IS_HALTED", [row, horizon_ms]) => {
-            format!("{row}.state = {FAILED} AND {row}.due_ms > {horizon_ms}")
+        // `row` is a row of `job_states`. `now_ms` is on the monotonic clock.
+        ("IS_HALTED", [row, now_ms]) => {
+            format!("{row}.state = {FAILED} AND {row}.due_ms > {now_ms} + {HORIZON_MS}")
         }
+        ("IS_DISTANT", [row, now_ms]) => format!("{row}.due_ms > {now_ms} + {HORIZON_MS}"),
+        ("NOT_DISTANT", [row, now_ms]) => format!("{row}.due_ms <= {now_ms} + {HORIZON_MS}"),
+        ("HALT_HORIZON", [now_ms]) => format!("{now_ms} + {HORIZON_MS}"),
         // `prefixes` has one `Suspension::prefix` per line.
         ("IS_SUSPENDED", [row, prefixes]) => format!(
             "{row}.state = {SCHEDULED} AND {row}.error ^@ ANY (string_to_array({prefixes}, chr(10)))"
@@ -86,7 +91,7 @@ mod tests {
     #[test]
     fn predicates_use_the_same_encodings_as_rust() {
         for (call, sql) in [
-            ("IS_HALTED(s, f(x) + $1)", "s.state = 5 AND s.due_ms > f(x) + $1".to_owned()),
+            ("IS_HALTED(s, f(x))", "s.state = 5 AND s.due_ms > f(x) + 31536000000000".to_owned()),
             ("IS_TIMER(x)", format!("x = '{}'", TimerOrigin::Timer.node())),
             ("IS_FIRED(x)", format!("x = '{}'", TimerOrigin::Fired.node())),
             ("IS_SIGNAL(x)", format!("x LIKE '{}'", MailKind::Signal.encode("%"))),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::job::JobState;
@@ -36,7 +37,7 @@ macro_rules! tallies {
 
 /// Selects the scheduled and failed jobs of the lane `?1` that match a condition.
 macro_rules! later {
-    ($key:literal, $where:literal) => {
+    ($key:literal, $where:expr) => {
         concat!(
             "SELECT seq, handler, state, due_by, due_ms, tenant, ",
             $key,
@@ -68,9 +69,13 @@ const OVERDUE: &str = tallies!(
     later!("NULL", "due_by = 0 AND due_ms <= ?4")
 );
 const PARKED_JOBS: &str = tallies!(later!("limit_key", "due_by = -7"));
-const DISTANT: &str = tallies!(later!("NULL", "due_by = 1 AND due_ms > ?6"));
+const DISTANT: &str =
+    tallies!(later!("NULL", sql!("due_by = 1 AND " {IS_DISTANT("due_ms", "?5")})));
 const LATER: &str = tallies!(
-    later!("NULL", "due_by = 1 AND due_ms > ?5 AND due_ms <= ?6 UNION ALL "),
+    later!(
+        "NULL",
+        sql!("due_by = 1 AND due_ms > ?5 AND " {NOT_DISTANT("due_ms", "?5")} " UNION ALL ")
+    ),
     later!("NULL", "due_by = 0 AND due_ms > ?4 UNION ALL "),
     later!("NULL", "due_by >= 2")
 );
@@ -118,7 +123,7 @@ fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<JobTally>> {
     let due_by: i64 = row.get(2)?;
     let due_ms = unsigned(row, 6).unwrap_or(0);
     let (readiness, due_for) = read_due(tx.now, due_by, due_ms);
-    let is_distant = due_by == 1 && due_ms > distant_ms(tx.now);
+    let is_distant = due_by == 1 && Halted::is_distant(due_ms, tx.now.monotonic_ms);
     let state = row.get(1).ok().and_then(JobState::from_number);
     let class = state.and_then(|state| {
         CensusPart::of(state, readiness, due_by == i64::from(PARKED), is_distant)
@@ -273,8 +278,8 @@ impl Operation for ScanJobs {
                 CensusPart::Queued => (QUEUED, 3),
                 CensusPart::Overdue => (OVERDUE, 5),
                 CensusPart::Parked => (PARKED_JOBS, 3),
-                CensusPart::Distant => (DISTANT, 6),
-                CensusPart::Later => (LATER, 6),
+                CensusPart::Distant => (DISTANT, 5),
+                CensusPart::Later => (LATER, 5),
                 CensusPart::Held => (HELD, 3),
                 CensusPart::Dead => (DEAD, 3),
                 CensusPart::Fronts => {
@@ -283,9 +288,7 @@ impl Operation for ScanJobs {
                 }
             };
             let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
-            let distant_ms = number(distant_ms(tx.now));
-            let of =
-                [lane, self.max as i64, self.by_tenant.into(), unix_ms, monotonic_ms, distant_ms];
+            let of = [lane, self.max as i64, self.by_tenant.into(), unix_ms, monotonic_ms];
             let of = rusqlite::params_from_iter(&of[..parameters]);
             tallies.extend(all(tx, sql, of, |row| tally(tx, row))?.into_iter().flatten());
         }

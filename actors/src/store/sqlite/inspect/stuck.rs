@@ -2,7 +2,6 @@
 
 use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::inspect::census::distant_ms;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use rusqlite::{Params, Row};
 
@@ -27,16 +26,16 @@ macro_rules! suspects {
 const IN_HELD: &str =
     suspects!(["held WHERE state IN (" CLAIMED ", " RUNNING ")"] "error IS NOT NULL");
 const IN_SET_ASIDE: &str = suspects!(["set_aside WHERE state >= " FAILED " ORDER BY seq DESC"]
-    "state = " FAILED " AND error IS NOT NULL AND due_ms <= ?3");
+    "state = " FAILED " AND error IS NOT NULL AND " {NOT_DISTANT("due_ms", "?3")});
 const IN_QUEUED: &str =
     suspects!(["due WHERE state = " QUEUED " AND handler = ?3"] "error IS NOT NULL");
-const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND due_ms <= ?4"]
+const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND " {NOT_DISTANT("due_ms", "?4")}]
     "state = " FAILED " AND error IS NOT NULL");
 /// Selects jobs that have waited for their serial key since `?4`. `?5` is true if that time is on
 /// the monotonic clock.
 const IN_BEHIND: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " BEHIND " + ?5 AND due_ms <= ?4"]
     "serial_key IS NOT NULL");
-const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND due_ms > ?4"]
+const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND " {IS_DISTANT("due_ms", "?4")}]
     "state = " FAILED);
 const DEAD_COMPENSATIONS: &str = sql!("
     SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), s.handler, s.attempts, 0, s.tenant, s.serial_key,
@@ -74,24 +73,24 @@ impl Operation for FindStuck {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let (text, depth, halted_ms) =
-            (Unreadable::PHRASE, self.depth as i64, number(distant_ms(tx.now)));
+        let (text, depth, monotonic_ms) =
+            (Unreadable::PHRASE, self.depth as i64, number(tx.now.monotonic_ms));
         let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
-        found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, halted_ms), false)?);
+        found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, monotonic_ms), false)?);
         let dead = all(tx, DEAD_COMPENSATIONS, (text, self.compensations_max as i64), false)?;
         found.extend(
             dead.into_iter()
                 .map(|it| StuckCandidate { stop: Some(StuckReason::DeadCompensation), ..it }),
         );
         for lane in &self.lanes {
-            let halted = all(tx, HALTED, (text, depth, lane.id, halted_ms), false)?;
+            let halted = all(tx, HALTED, (text, depth, lane.id, monotonic_ms), false)?;
             found.extend(
                 halted
                     .into_iter()
                     .map(|it| StuckCandidate { stop: Some(StuckReason::Halted), ..it }),
             );
             found.extend(all(tx, IN_QUEUED, (text, depth, lane.id), false)?);
-            found.extend(all(tx, IN_LATER, (text, depth, lane.id, halted_ms), false)?);
+            found.extend(all(tx, IN_LATER, (text, depth, lane.id, monotonic_ms), false)?);
             for (now_ms, is_monotonic) in [(tx.now.monotonic_ms, true), (tx.now.unix_ms, false)] {
                 let until_ms = number(now_ms) - self.behind_for.as_millis() as i64;
                 found.extend(all(

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
@@ -79,24 +78,22 @@ impl Operation for ReadChildEntries {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let id = stored_id(tx, &self.job)?;
         let mut read = tx.connection.prepare_cached(CHILD_ENTRIES)?;
-        let halted_ms =
-            number(tx.now.monotonic_ms).saturating_add(Halted::HORIZON.as_millis() as i64);
-        let entries =
-            read.query_map((id.as_bytes(), halted_ms, TRACED_MAIL_MAX as i64), |row| {
-                Ok(ChildEntry {
-                    source: MailSource(row.get(0)?),
-                    id: row.get(1)?,
-                    at_ms: unsigned(row, 2)?,
-                    ready_ms: wall_ms(tx, row, 3)?,
-                    is_read: row.get(4)?,
-                    is_attached: row.get(5)?,
-                    state: match optional(row, 6)? {
-                        Some(_) => Some(state(row, 6)?),
-                        None => row.get_ref(7)?.as_str_or_null()?.map(state_of_outcome),
-                    },
-                    is_halted: row.get(8)?,
-                })
-            })?;
+        let now_ms = number(tx.now.monotonic_ms);
+        let entries = read.query_map((id.as_bytes(), now_ms, TRACED_MAIL_MAX as i64), |row| {
+            Ok(ChildEntry {
+                source: MailSource(row.get(0)?),
+                id: row.get(1)?,
+                at_ms: unsigned(row, 2)?,
+                ready_ms: wall_ms(tx, row, 3)?,
+                is_read: row.get(4)?,
+                is_attached: row.get(5)?,
+                state: match optional(row, 6)? {
+                    Some(_) => Some(state(row, 6)?),
+                    None => row.get_ref(7)?.as_str_or_null()?.map(state_of_outcome),
+                },
+                is_halted: row.get(8)?,
+            })
+        })?;
         entries.collect::<rusqlite::Result<_>>().map(Ok)
     }
 }

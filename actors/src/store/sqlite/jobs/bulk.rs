@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::jobs::bulk::skipped_ms;
@@ -16,13 +15,12 @@ use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// Selects a job that is not due yet. To select only a halted job, pass [`Halted::HORIZON`] in
-/// milliseconds as `?4`. Otherwise pass null.
+/// Selects a job that is not due yet. If `?4` is true, the job must be halted.
 const EARLY: &str = sql!("
     SELECT seq, priority, state = " SCHEDULED " AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" SCHEDULED ", " FAILED ")
         AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
-        AND (?4 IS NULL OR " {IS_HALTED("state", "due_ms", "?3 + ?4")} ")");
+        AND (NOT ?4 OR " {IS_HALTED("state", "due_ms", "?3")} ")");
 const RUN_NOW: &str = "UPDATE job_states SET due_by = 1, due_ms = ?2 WHERE seq = ?1";
 const SLEEPS: &str =
     "SELECT wake_ms - ?2 FROM meshwork_steps WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2";
@@ -54,10 +52,9 @@ impl Operation for RunNow {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
-        let horizon_ms = self.only_halted.then_some(number(Halted::HORIZON.as_secs() * 1_000));
         let mut early = tx.connection.prepare_cached(EARLY)?;
         let mut early = |job: &JobId| {
-            let of = (job.as_bytes(), unix_ms, monotonic_ms, horizon_ms);
+            let of = (job.as_bytes(), unix_ms, monotonic_ms, self.only_halted);
             early.query_row(of, |row| <(i64, i16, bool, i64)>::try_from(row)).optional()
         };
         let (mut changed, mut highest) = (Vec::new(), None);

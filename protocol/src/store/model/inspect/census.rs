@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+use crate::encoding::Halted;
 use crate::id::QueueName;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
@@ -34,7 +35,8 @@ impl JobTable {
             0 => Readiness::Ready,
             _ => Readiness::Early,
         };
-        let is_distant = row.due.clock == ClockKind::Monotonic && row.due.ms > distant_ms(now);
+        let is_distant = row.due.clock == ClockKind::Monotonic
+            && Halted::is_distant(row.due.ms, now.monotonic_ms);
         let (part, status) = CensusPart::of(row.state, readiness, row.is_parked, is_distant)?;
         let has_key = matches!(part, CensusPart::Parked | CensusPart::Held);
         Some(JobTally {
@@ -60,8 +62,11 @@ impl JobTable {
         let timed = move || {
             let clocks = ClockKind::ALL.into_iter().rev().filter_map(move |clock| {
                 let at = |ms, seq| (DueTime { clock, ms }, seq);
-                let later_ms =
-                    if clock == ClockKind::Monotonic { distant_ms(now) } else { u64::MAX };
+                let later_ms = if clock == ClockKind::Monotonic {
+                    Halted::horizon_ms(now.monotonic_ms)
+                } else {
+                    u64::MAX
+                };
                 let (from_ms, to_ms) = match part {
                     CensusPart::Overdue => (0, now.by(clock)),
                     CensusPart::Distant => (later_ms.checked_add(1)?, u64::MAX),

@@ -1,11 +1,10 @@
 //! Implements [`FindStuck`] for the in-memory table.
 
 use super::census::lane_id;
-use crate::encoding::Unreadable;
+use crate::encoding::{Halted, Unreadable};
 use crate::job::JobState;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
-use crate::store::inspect::census::distant_ms;
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::jobs::claims::DueSet;
 use crate::store::jobs::queues::{HandlerQueue, unless_default};
@@ -32,11 +31,11 @@ fn suspect(row: &TableRow, is_behind: bool) -> StuckCandidate {
 impl Apply<FindStuck> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &FindStuck) -> StoreResult<Vec<StuckCandidate>> {
         let at = |ms: u64, seq: u64| (DueTime { clock: ClockKind::Monotonic, ms }, seq);
-        let (halted_ms, mut found) = (distant_ms(now), Vec::new());
+        let (halted_ms, mut found) = (Halted::horizon_ms(now.monotonic_ms), Vec::new());
         let backs_off = |seq: &u64| {
-            self.rows
-                .get(seq)
-                .is_some_and(|it| it.state == JobState::Failed && it.due.ms <= halted_ms)
+            self.rows.get(seq).is_some_and(|it| {
+                it.state == JobState::Failed && !Halted::is_distant(it.due.ms, now.monotonic_ms)
+            })
         };
         let newest = (0..=self.next_seq).rev().take(TRIES_PER_FAILED * m.failed_max);
         let mut seqs: Vec<u64> = newest.filter(backs_off).take(m.failed_max).collect();
