@@ -12,6 +12,7 @@ import { relative, span } from "./text.js";
 
 /** @import { Actor, Done, JobDetail } from "./model.js" */
 
+// The API lists an awaited signal as `signal NAME`.
 const SIGNAL = "signal ";
 
 /**
