@@ -47,6 +47,8 @@ pub(super) struct SeriesPoint {
     queued: u64,
     wait_p50_ms: Option<f32>,
     wait_p99_ms: Option<f32>,
+    store_wait_p50_ms: Option<f32>,
+    store_wait_p99_ms: Option<f32>,
 }
 
 /// Accumulates one point. Wait times are kept as a histogram, because quantiles cannot be summed.
@@ -54,6 +56,7 @@ pub(super) struct SeriesPoint {
 struct PointSum {
     point: SeriesPoint,
     waits: Histogram,
+    store_waits: Histogram,
 }
 
 impl PointSum {
@@ -66,11 +69,20 @@ impl PointSum {
         self.point.failed += rate(flow.failed);
         self.point.shed += rate(flow.shed);
         self.waits.merge(&flow.waits);
+        self.store_waits.merge(&flow.store_waits);
     }
 
     fn point(&self, at_ms: u64) -> SeriesPoint {
-        let wait_ms = |share| self.waits.quantile(share).map(|it| it.as_micros() as f32 / 1e3);
-        SeriesPoint { at_ms, wait_p50_ms: wait_ms(0.5), wait_p99_ms: wait_ms(0.99), ..self.point }
+        let ms =
+            |waits: &Histogram, share| waits.quantile(share).map(|it| it.as_micros() as f32 / 1e3);
+        SeriesPoint {
+            at_ms,
+            wait_p50_ms: ms(&self.waits, 0.5),
+            wait_p99_ms: ms(&self.waits, 0.99),
+            store_wait_p50_ms: ms(&self.store_waits, 0.5),
+            store_wait_p99_ms: ms(&self.store_waits, 0.99),
+            ..self.point
+        }
     }
 }
 
@@ -140,7 +152,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Returns the reading of a node that ran `jobs` jobs of tenant "t" between the seconds
-    /// `started` and `taken`. Each job waited `wait_ms`.
+    /// `started` and `taken`. Each job waited `wait_ms`, and twice as long for the store.
     pub(in crate::web) fn reading(
         node: &str,
         [started, taken]: [u64; 2],
@@ -159,6 +171,7 @@ pub(super) mod tests {
         let flow = sample.activity.jobs.tenants.row("t");
         flow.succeeded = jobs;
         (0..jobs).for_each(|_| flow.waits.observe(Duration::from_millis(wait_ms)));
+        (0..jobs).for_each(|_| flow.store_waits.observe(Duration::from_millis(2 * wait_ms)));
         Reading { sample, depths: ByName::default() }
     }
 
@@ -178,6 +191,7 @@ pub(super) mod tests {
         assert_eq!(done("node:b"), [5.0, 0.0, 7.0]);
         let first = &history.points("all")[0];
         assert_eq!((first.wait_p50_ms, first.wait_p99_ms), (Some(1.0), Some(500.0)));
+        assert_eq!((first.store_wait_p50_ms, first.store_wait_p99_ms), (Some(2.0), Some(1_000.0)));
     }
 
     #[test]

@@ -290,8 +290,10 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     // Add the handlers' extensions before any actor starts, because handlers may run before `start`
     // returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
-    let extensions = extensions.with(NodeFlows::new(StoreRecipient::through(deque.clone())));
-    let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());
+    let flows = NodeFlows::new(StoreRecipient::through(deque.clone()), shared.metrics.clone());
+    let extensions = extensions.with(flows);
+    let (appender, appends) =
+        Appender::new(store.append_output.clone(), live.clone(), shared.metrics.clone());
     arbiters.work.spawn(appends);
     let extensions = extensions.with(live.clone()).with(appender.clone());
     let (stop_sender, stop) = watch::channel(None);

@@ -34,6 +34,7 @@ mod runtimes;
 mod search;
 mod singletons;
 mod steps;
+mod store_waits;
 mod tenants;
 mod terms;
 mod waits;

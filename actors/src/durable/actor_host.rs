@@ -329,6 +329,7 @@ impl Handler<Responded> for ActorHost {
             self.recipients.failed.do_send(RequestFailed);
         }
         self.input_batched([Input::Response(response)], ctx);
+        self.setup.metrics.record_store_waits(self.driver.machine().store_waits());
     }
 }
 

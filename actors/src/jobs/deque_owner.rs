@@ -211,6 +211,8 @@ impl DequeOwner {
         // If the new jobs displaced others from the deque, release the displaced jobs to the store
         // before the insert.
         self.dispatch(ctx);
+        let tenants: Vec<_> = plans.iter().map(|plan| plan.spec.tenant.clone()).collect();
+        let metrics = self.setup.metrics.clone();
         let (caller, accepted) = oneshot::channel();
         if self.inserts.push(plans, caller) {
             ctx.notify(FlushInserts);
@@ -219,7 +221,9 @@ impl DequeOwner {
         let stopped = || Err(EnqueueError::Store(StoreError::Stopped));
         Box::pin(async move {
             let _spans = spans;
-            accepted.await.unwrap_or_else(|_| stopped())
+            let accepted = accepted.await.unwrap_or_else(|_| stopped());
+            metrics.record_store_waits(tenants.iter().map(|tenant| (tenant, now)));
+            accepted
         })
     }
 

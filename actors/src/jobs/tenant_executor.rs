@@ -164,6 +164,13 @@ impl TenantExecutor {
         Owner { node: self.setup.identity.node.clone(), generation }
     }
 
+    fn record_store_waits(&self, inputs: &[Input]) {
+        let executor = self.driver.machine();
+        self.setup
+            .metrics
+            .record_store_waits(inputs.iter().filter_map(|it| executor.store_wait(it)));
+    }
+
     fn begin(
         &mut self,
         shard: usize,
@@ -472,6 +479,7 @@ impl Handler<Finished> for TenantExecutor {
 
     fn handle(&mut self, Finished { receipt, answer }: Finished, ctx: &mut Self::Context) {
         let inputs = Input::of_ends(&receipt, &answer);
+        self.record_store_waits(&inputs);
         if !matches!(inputs[..], [Input::Record(_)]) {
             log_ends(&answer);
         }
@@ -483,6 +491,7 @@ impl Handler<Answered> for TenantExecutor {
     type Result = ();
 
     fn handle(&mut self, Answered(inputs): Answered, ctx: &mut Self::Context) {
+        self.record_store_waits(&inputs);
         for input in &inputs {
             if let Input::Returned { end: AttemptEnd::Led { followers, .. }, .. } = input {
                 for (job, ..) in followers {

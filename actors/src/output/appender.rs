@@ -6,15 +6,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, timeout};
-use meshwork_protocol::job::Claim;
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
+use meshwork_protocol::time;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::announcement::JobAnnouncement;
 use crate::live::handle::Live;
+use crate::runtime::clock::Clock;
+use crate::runtime::metrics::Metrics;
 use crate::store::messages::StoreRecipient;
 
 /// Once a write has reached this size, no more output chunks are added to it. A larger write would
@@ -30,6 +34,7 @@ pub struct Appender {
     /// The attempts that have unstored output. Each is in the queue at most once.
     queue: mpsc::UnboundedSender<Queued>,
     hurry: Arc<Notify>,
+    metrics: Arc<Metrics>,
 }
 
 impl Appender {
@@ -37,33 +42,33 @@ impl Appender {
     pub fn new(
         store: StoreRecipient<AppendOutput>,
         live: Live,
+        metrics: Arc<Metrics>,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let ((queue, queued), hurry) = (mpsc::unbounded_channel(), Arc::<Notify>::default());
-        (Self { queue, hurry: hurry.clone() }, write(store, live, queued, hurry))
+        (Self { queue, hurry: hurry.clone(), metrics }, write(store, live, queued, hurry))
     }
 
     /// Opens the output of an attempt.
-    pub fn open(&self, claim: Claim, writer: OutputWriter) -> Arc<AttemptOutput> {
-        let state = Mutex::new(OutputState {
-            writer,
-            is_queued: false,
-            waiters: Vec::new(),
-            failure: None,
-        });
-        Arc::new(AttemptOutput { claim, appender: self.clone(), state })
+    pub fn open(&self, job: &ClaimedJob, writer: OutputWriter) -> Arc<AttemptOutput> {
+        let state =
+            Mutex::new(OutputState { writer, queued_at: None, waiters: Vec::new(), failure: None });
+        let (claim, tenant) = (job.claim(), job.spec.tenant.clone());
+        Arc::new(AttemptOutput { claim, tenant, appender: self.clone(), state })
     }
 }
 
 /// The output of one attempt.
 pub struct AttemptOutput {
     claim: Claim,
+    tenant: Tenant,
     appender: Appender,
     state: Mutex<OutputState>,
 }
 
 struct OutputState {
     writer: OutputWriter,
-    is_queued: bool,
+    /// When the attempt entered the appender's queue, if it is there.
+    queued_at: Option<time::Instant>,
     /// The callers that wait for a flush, each with an offset. A sender is dropped once the output
     /// is stored up to that offset, or storing has failed.
     waiters: Vec<(u64, oneshot::Sender<()>)>,
@@ -79,7 +84,8 @@ impl AttemptOutput {
     pub fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut OutputWriter) -> T) -> T {
         let mut state = self.state();
         let returned = change(&mut state.writer);
-        if !state.writer.unstored().is_empty() && !std::mem::replace(&mut state.is_queued, true) {
+        if !state.writer.unstored().is_empty() && state.queued_at.is_none() {
+            state.queued_at = Some(Clock.now());
             drop(state);
             drop(self.appender.queue.send(Queued(Some(self.clone()))));
         }
@@ -143,8 +149,9 @@ impl AttemptOutput {
         if !state.waiters.is_empty() {
             self.appender.hurry.notify_one();
         }
-        state.is_queued = !state.writer.unstored().is_empty();
-        state.is_queued
+        self.appender.metrics.record_store_waits(state.queued_at.map(|at| (&self.tenant, at)));
+        state.queued_at = (!state.writer.unstored().is_empty()).then(|| Clock.now());
+        state.queued_at.is_some()
     }
 }
 

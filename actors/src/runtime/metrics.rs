@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
+use meshwork_protocol::activity::{Activity, ByName, GossipActivity, JobActivity, PendingPeriods};
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::history::{Figures, HandlerTable};
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::report::RecentAttempts;
+use meshwork_protocol::time::Instant;
 use serde::{Deserialize, Serialize};
 
+use super::clock::Clock;
 use super::failure_log::FailureLog;
 use super::tenant_metrics::TenantMetrics;
 
@@ -31,6 +33,7 @@ macro_rules! counters {
             /// The log of dead jobs and halted flows.
             pub failures: FailureLog,
             jobs: Mutex<JobActivity>,
+            store_pending: Mutex<ByName<PendingPeriods>>,
             attempts: Mutex<RecentAttempts>,
             history: Mutex<HandlerTable<Figures>>,
             interrupted: Mutex<Vec<JobId>>,
@@ -189,7 +192,8 @@ counters! {
 }
 
 impl Metrics {
-    /// Locks the activity tables of the job actors, which all run on the `work` arbiter.
+    /// Locks the activity tables of jobs. Only flows' steps write to them from outside the `work`
+    /// arbiter.
     pub fn jobs(&self) -> MutexGuard<'_, JobActivity> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -243,6 +247,31 @@ impl Metrics {
         let mut ledger = self.ledger();
         for (tenant, queued) in jobs {
             ledger.add(&tenant, &Usage { queued, queued_max: queued, ..Usage::default() });
+        }
+    }
+
+    /// Records that the store has just answered `operations`. Each is given by its tenant and the
+    /// time at which it was issued. Consecutive operations of one tenant share the lookup of its row.
+    pub fn record_store_waits<'a>(
+        &self,
+        operations: impl IntoIterator<Item = (&'a Tenant, Instant)>,
+    ) {
+        let mut operations = operations.into_iter().peekable();
+        if operations.peek().is_none() {
+            return;
+        }
+        let tenants = &mut self.jobs().tenants;
+        let mut pending = self.store_pending.lock().unwrap_or_else(PoisonError::into_inner);
+        // The clock is read under the lock, so that the waits of all threads end in order.
+        let now = Clock.now();
+        while let Some(&(tenant, _)) = operations.peek() {
+            let label = tenants.label(tenant.as_str());
+            let (row, mut oldest) = (tenants.row(label), now);
+            while let Some((_, since)) = operations.next_if(|(next, _)| *next == tenant) {
+                row.store_waits.observe(now.saturating_since(since));
+                oldest = oldest.min(since);
+            }
+            row.store_pending += pending.row(label).add(oldest, now);
         }
     }
 

@@ -7,6 +7,8 @@ use meshwork_protocol::time::micros;
 use serde::{Deserialize, Serialize};
 
 /// The resources that one tenant's jobs have used on a node since the node started.
+///
+/// The tenant's waits for the store are in its `JobCounters`, which `Mesh::sample` returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TenantMetrics {

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::sorted::SortedMap;
 
 /// The maximum number of tenants that get their own label in a node's metrics. The same maximum
-/// applies to handlers. A tenant has about 30 time series and a handler has about 25, so a node has
-/// fewer than 4,000 series.
+/// applies to handlers. A tenant has about 60 time series and a handler has about 25, so a node has
+/// fewer than 6,000 series.
 const LABELS_MAX: usize = 64;
 
 /// The name of the overflow row. It counts every name that has no row of its own, as well as the

@@ -4,6 +4,7 @@
 
 mod by_name;
 mod histogram;
+mod pending;
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::by_name::{ByName, OTHER};
 pub use self::histogram::Histogram;
+pub use self::pending::PendingPeriods;
 use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
 use crate::sorted::SortedMap;
@@ -36,6 +38,15 @@ pub struct Flow {
     /// The queueing delay of each attempt: the time from when the job was due until the attempt
     /// started.
     pub waits: Histogram,
+    /// The time from issuing each store operation until its answer, including the time in the
+    /// node's queues. An operation is a job's insert, start or result, the write of a step or of
+    /// output, or the read or commit of an actor's turn.
+    #[serde(default)]
+    pub store_waits: Histogram,
+    /// The total time in which at least one of those operations was waiting. Dividing the sum of
+    /// `store_waits` by this gives the tenant's mean backlog while it waits.
+    #[serde(default)]
+    pub store_pending: Duration,
 }
 
 impl Flow {
@@ -48,6 +59,8 @@ impl Flow {
         self.failed += other.failed;
         self.ran += other.ran;
         self.waits.merge(&other.waits);
+        self.store_waits.merge(&other.store_waits);
+        self.store_pending += other.store_pending;
     }
 
     /// Returns the increase since `earlier`, which must be an earlier copy of this value.
@@ -61,6 +74,8 @@ impl Flow {
             failed: self.failed.saturating_sub(earlier.failed),
             ran: self.ran.saturating_sub(earlier.ran),
             waits: self.waits.since(&earlier.waits),
+            store_waits: self.store_waits.since(&earlier.store_waits),
+            store_pending: self.store_pending.saturating_sub(earlier.store_pending),
         }
     }
 }

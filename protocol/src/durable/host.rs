@@ -169,6 +169,8 @@ pub struct Host {
     starts: StoreOutbox<Claim>,
     ends: StoreOutbox<PendingFinish>,
     stranded: Stranded,
+    /// See [`Host::store_waits`].
+    store_waits: Vec<(Tenant, Instant)>,
 
     effects: VecDeque<Effect>,
 }
@@ -225,6 +227,7 @@ impl Host {
             starts: StoreOutbox::default(),
             ends: StoreOutbox::default(),
             stranded: Stranded::default(),
+            store_waits: Vec::new(),
             effects: VecDeque::new(),
             config,
             owner,
@@ -239,6 +242,12 @@ impl Host {
     /// Returns the actor of a running task.
     pub fn actor_of(&self, task: u64) -> Option<&StateKey> {
         self.tasks.get(&task)
+    }
+
+    /// Lists the reads and commits of turns that the latest [`Response`] has answered. Each is given
+    /// by its tenant and the time at which it was queued.
+    pub fn store_waits(&self) -> impl Iterator<Item = (&Tenant, Instant)> {
+        self.store_waits.iter().map(|(tenant, since)| (tenant, *since))
     }
 
     /// Returns the claims that the host holds on messages.
@@ -358,16 +367,23 @@ impl Host {
 
     fn response(&mut self, response: Response) {
         let now = self.now;
+        self.store_waits.clear();
         match response {
             Response::Lookup(rows) => self.looked_up(rows),
             Response::Open(all) => {
                 for (key, request, opened) in self.opens.answered(now, all) {
-                    self.with(&key, |host, actor| host.opened(actor, &request, opened));
+                    self.with(&key, |host, actor| {
+                        host.store_waits.push((key.tenant.clone(), actor.requested_at));
+                        host.opened(actor, &request, opened);
+                    });
                 }
             }
             Response::Close(all) => {
                 for (key, turn, closed) in self.closes.answered(now, all) {
-                    self.with(&key, |host, actor| host.closed(actor, &turn, closed));
+                    self.with(&key, |host, actor| {
+                        host.store_waits.push((key.tenant.clone(), actor.requested_at));
+                        host.closed(actor, &turn, closed);
+                    });
                 }
             }
             Response::Start(all) => {

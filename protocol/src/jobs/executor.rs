@@ -59,7 +59,7 @@ use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::fair::BlockedKinds;
-use crate::id::{Generation, HandlerName, JobId, NodeId};
+use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
 use crate::nudge::Nudge;
@@ -135,6 +135,9 @@ enum JobPhase {
         ran: Duration,
         /// The store has rejected the original result or error.
         is_replaced: bool,
+        /// When the result began to wait for the store. This excludes the time for which it is held
+        /// back to fill a batch.
+        since: Instant,
     },
     /// The job's start is being undone.
     Returning,
@@ -271,6 +274,24 @@ impl Executor {
     /// Returns `true` if the exclusive run of a crash suspect keeps other jobs from starting.
     pub fn has_exclusive_run(&self) -> bool {
         self.exclusive_runs.is_active()
+    }
+
+    /// If `input` is the store's answer to a start or a result, returns the job's tenant and the
+    /// time since which the job has waited for that answer. Call this before handling the input.
+    pub fn store_wait(&self, input: &Input) -> Option<(&Tenant, Instant)> {
+        let held = match input {
+            Input::StartAnswered { serial, .. }
+            | Input::FinishAnswered { serial, outcome: FinishOutcome::Recorded } => {
+                self.jobs.get(serial)?
+            }
+            _ => return None,
+        };
+        match held.phase {
+            JobPhase::Starting { since, .. } | JobPhase::Recording { since, .. } => {
+                Some((&held.job.spec.tenant, since))
+            }
+            _ => None,
+        }
     }
 
     /// Updates an audit: confirms the claims that this executor holds, and records the running
@@ -691,7 +712,8 @@ impl Executor {
                 self.kept.keep(now, ran);
             }
         }
-        held.phase = JobPhase::Recording { disposition, ran, is_replaced: false };
+        let since = if may_wait { now + self.credits.completion_hold() } else { now };
+        held.phase = JobPhase::Recording { disposition, ran, is_replaced: false, since };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
         let len = held.chunk_position.map_or(1, |chunk_position| chunk_position.len);
@@ -1146,6 +1168,13 @@ impl Executor {
         self.review_outbox(now);
         self.is_flush_requested = false;
         let (starts, ends) = self.outbox.take(now);
+        for serial in &ends {
+            if let Some(JobPhase::Recording { since, .. }) =
+                self.jobs.get_mut(serial).map(|it| &mut it.phase)
+            {
+                *since = now.min(*since);
+            }
+        }
         let mut by_generation = SortedMap::<Generation, (Vec<Serial>, Vec<Claim>)>::new();
         for serial in starts {
             let Some(held) = self.jobs.get(&serial) else { continue };

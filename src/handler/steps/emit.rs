@@ -137,7 +137,7 @@ impl Emitter {
         };
         let output = attempt.steps.output.get_or_init(|| {
             let run = attempt.steps.get().map_or(1, |flow| flow.journal.run);
-            appender.open(attempt.job.claim(), OutputWriter::new(run, attempt.job.attempt))
+            appender.open(&attempt.job, OutputWriter::new(run, attempt.job.attempt))
         });
         let is_ahead = output.change(|it| it.emit(self.step.clone(), json).map(|()| it.is_ahead()));
         let waits = is_ahead.map_err(JobError::permanent)? || self.commits_itself;
@@ -169,7 +169,7 @@ pub(super) async fn resume(cx: &JobContext) -> StoreResult<()> {
             call_with_retries(&store.read_output, read).await
         })
         .await?;
-    let output = cx.0.steps.output.get_or_init(|| appender.open(cx.0.job.claim(), writer));
+    let output = cx.0.steps.output.get_or_init(|| appender.open(&cx.0.job, writer));
     output.change(|writer| writer.resume(&flow(cx).journal));
     Ok(())
 }

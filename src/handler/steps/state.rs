@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use meshwork_actors::jobs::steps::{FlowState, StepWrite};
+use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::notices::MailRouter;
 use meshwork_protocol::flow::{EventTimesQuery, FlowStop, Journal};
 use meshwork_protocol::store::flows::runs::StoredFlow;
@@ -83,11 +84,19 @@ pub(super) async fn read_events(cx: &JobContext, question: EventTimesQuery) {
 /// Prepares a write that the attempt completes even if the handler drops its step.
 pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> StepWrite {
     let store = cx.0.extensions.get::<StepStore>().expect("the first step has checked it");
-    let attempt = cx.0.job.attempt;
-    let write = match cx.0.extensions.get::<NodeFlows>().filter(|_| step.may_claim()) {
-        Some(node) => async move { call_with_retries(&node.deque, step).await }.boxed().shared(),
-        None => async move { store.save(attempt, step).await }.boxed().shared(),
+    let (job, node) = (cx.0.job.clone(), cx.0.extensions.get::<NodeFlows>());
+    let write = async move {
+        let since = Clock.now();
+        let saved = match &node {
+            Some(node) if step.may_claim() => call_with_retries(&node.deque, step).await,
+            _ => store.save(job.attempt, step).await,
+        };
+        if let Some(node) = node {
+            node.metrics.record_store_waits([(&job.spec.tenant, since)]);
+        }
+        saved
     };
+    let write = write.boxed().shared();
     flow.writes.retain(|earlier| earlier.peek().is_none());
     flow.writes.push(write.clone());
     write

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::{StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::job::ClaimedJob;
@@ -29,12 +30,13 @@ pub(crate) struct NodeFlows {
     /// `DequeOwner`. Storing a step through it lets this node claim the step's children in the same
     /// write.
     pub(super) deque: StoreRecipient<SaveStep>,
+    pub(super) metrics: Arc<Metrics>,
     cache: Mutex<FlowCache>,
 }
 
 impl NodeFlows {
-    pub(crate) fn new(deque: StoreRecipient<SaveStep>) -> Self {
-        Self { deque, cache: Mutex::default() }
+    pub(crate) fn new(deque: StoreRecipient<SaveStep>, metrics: Arc<Metrics>) -> Self {
+        Self { deque, metrics, cache: Mutex::default() }
     }
 }
 

@@ -13,6 +13,7 @@ const charts = [
   chart(byId("charts"), "Jobs per second", count, Object.entries(RATES).map(([name, colour]) => [name, name, colour])),
   chart(byId("charts"), "Wait time (from due to started)", duration, [["wait_p50_ms", "p50", "blue"], ["wait_p99_ms", "p99", "orange"]]),
   chart(byId("charts"), "Jobs in local run queues", count, [["queued", "waiting", "blue"]]),
+  chart(byId("charts"), "Wait for the store", duration, [["store_wait_p50_ms", "p50", "blue"], ["store_wait_p99_ms", "p99", "orange"]]),
 ];
 
 const alarming = (name) => (it) => (["failed", "shed"].includes(name) && it[name] > 0 ? "red" : "");
@@ -22,6 +23,7 @@ const COLUMNS = [
   { title: "local queue", number: true, text: (it) => count(it.queued) },
   { title: "wait p50", number: true, text: (it) => duration(it.wait_p50_ms) },
   { title: "wait p99", number: true, text: (it) => duration(it.wait_p99_ms) },
+  { title: "store p99", number: true, text: (it) => duration(it.store_wait_p99_ms) },
 ];
 const [showTenants, showNodes] = ["tenants", "nodes"].map((id) => table(id, (it) => it.name, COLUMNS));
 

@@ -182,6 +182,8 @@ pub(super) struct Actor {
     pub(super) kind: Arc<str>,
     pub(super) known: CachedActor,
     pub(super) phase: ActorPhase,
+    /// When the actor's latest read or commit was queued for the store.
+    pub(super) requested_at: Instant,
     pub(super) turn_slot: Option<TurnLane>,
     pub(super) mailbox: VecDeque<ActorCall>,
     /// Whether calls from the mailbox are being stored. No turn begins meanwhile.
@@ -210,6 +212,7 @@ impl Actor {
             kind,
             known,
             phase: ActorPhase::Ready,
+            requested_at: Instant::ZERO,
             turn_slot: None,
             mailbox: VecDeque::new(),
             is_storing: false,

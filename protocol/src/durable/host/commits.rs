@@ -195,6 +195,7 @@ impl Host {
     }
 
     fn close(&mut self, actor: &mut Actor, turn: CloseTurn) {
+        actor.requested_at = self.now;
         let units = turn.units();
         actor.phase = ActorPhase::Writing;
         self.closes.push(&actor.key, Arc::new(turn), units);

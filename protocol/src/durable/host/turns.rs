@@ -172,6 +172,7 @@ impl Host {
             probe: calls.find(|job| self.clearance(job).is_none()).cloned(),
             arrivals: Vec::new(),
         };
+        actor.requested_at = self.now;
         actor.unreported = None;
         (actor.phase, actor.read_need) = (ActorPhase::Opening(self.number()), ReadNeed::No);
         self.opens.push(&actor.key, request, READ_UNITS);
