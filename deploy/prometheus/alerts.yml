@@ -171,6 +171,49 @@ groups:
           summary: "Tenant {{ $labels.tenant }} delays the running handlers of other tenants on {{ $labels.node }} by 100 ms or more"
           action: Find the tenant's handler with `meshwork jobs --state running`. Make it yield between pieces of work, register it with job_blocking, or limit the tenant's concurrency. If it does little work, check the machine's CPU load.
 
+      # The same alert for the tenants of a web server, which `register_web_tenants` exports. A tenant that
+      # uses a tenth of a thread is not a bystander, because it may be waiting behind its own requests.
+      - alert: MeshworkBystandersDelayed
+        expr: >
+          (
+            rate(meshwork_web_tenant_stall_seconds_total[5m]) > 0.05
+            and on (instance) count by (instance) (rate(meshwork_web_tenant_polls_total[5m]) > 0) > 1
+          ) or on (instance) (
+            topk by (instance) (1, rate(meshwork_web_tenant_busy_seconds_total{tenant!="other"}[5m])) > 0.5
+            and on (instance) (
+              rate(meshwork_web_tenant_scheduling_delay_seconds_total[5m]) / rate(meshwork_web_tenant_polls_total[5m]) > 0.1
+              unless rate(meshwork_web_tenant_busy_seconds_total{tenant!="other"}[5m]) > 0.1
+            )
+          )
+        for: 1m
+        labels: {severity: critical, resource: web}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} delays the web requests of other tenants on {{ $labels.instance }} by 100 ms or more"
+          action: Make the tenant's handlers yield, or lower tenant_max, as `meshwork runbook bystanders-delayed` explains.
+
+      # The same alert for the store. All nodes share it, so the two tenants may be on different nodes.
+      # The rate of a tenant's summed waits is its mean backlog of operations, and the alert names the tenant
+      # with the largest one. A bystander is a tenant whose own backlog, even while it waits, is less than a
+      # fifth of that on every node. The alert fires if a tenth of a bystander's operations take over 100 ms.
+      # It needs 20 operations of that bystander, so that one slow commit cannot raise it.
+      - record: node_tenant:meshwork_store_backlog:mean5m
+        expr: sum by (node, tenant) (rate(meshwork_tenant_store_wait_seconds_sum[5m]))
+      - alert: MeshworkBystandersDelayed
+        expr: >
+          topk(1, max by (tenant) (node_tenant:meshwork_store_backlog:mean5m)) > on () group_left 5 * min(
+            max by (tenant) (
+              node_tenant:meshwork_store_backlog:mean5m
+              / (sum by (node, tenant) (rate(meshwork_tenant_store_pending_seconds_total[5m])) > 0)
+            ) and on (tenant)
+            histogram_quantile(0.9, sum by (node, tenant, le) (rate(meshwork_tenant_store_wait_seconds_bucket[5m]))) > 0.1
+            and on (tenant) sum by (tenant) (increase(meshwork_tenant_store_wait_seconds_count[5m])) >= 20
+          )
+        for: 1m
+        labels: {severity: critical, resource: store}
+        annotations:
+          summary: "Other tenants wait 100 ms or more for the store while tenant {{ $labels.tenant }} loads it"
+          action: Slow down the tenant's producers, and check the database, as `meshwork runbook bystanders-delayed` explains.
+
   # Every node exports the same queue and attention gauges for the whole mesh. Combine them with `max`, never
   # with `sum`. A node that cannot reach the store keeps exporting its last values.
   - name: meshwork-queues

@@ -2,6 +2,7 @@
 //!
 //! [`register`] adds a node's metrics to a [`prometheus_client`] registry, next to your program's own
 //! metrics. With the `web` feature, the `/metrics` endpoint serves the same node metrics.
+//! [`register_web_tenants`] adds the tenants of a web server.
 //!
 //! A node's own series have a `node` label. The first 64 tenants and the first 64 handlers that a node sees get
 //! their own label values, and later ones are aggregated under `other`. Values are computed only when
@@ -30,6 +31,7 @@
 mod local;
 mod queues;
 mod scrape;
+mod web_tenants;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,6 +50,7 @@ use self::local::LocalMetrics;
 use self::queues::QueueMetrics;
 use self::scrape::MetricValue::{Counter, Gauge, Spent, Times};
 use self::scrape::{MetricValue, Scrape, Series};
+pub use self::web_tenants::register_web_tenants;
 use crate::node::{Mesh, Overviews, Sample};
 
 /// Adds the metrics of `nodes` to `registry`.
@@ -212,6 +215,16 @@ impl<'a> Scrape<'a, '_, Sample> {
             "tenant_run_seconds",
             "Total time that the tenant's finished attempts held slots.",
             |it| Spent(it.ran),
+        )?;
+        family(
+            "tenant_store_wait_seconds",
+            "Time from issuing a store operation to its answer.",
+            |it| Times(&it.store_waits),
+        )?;
+        family(
+            "tenant_store_pending_seconds",
+            "Time in which at least one of the tenant's store operations was waiting.",
+            |it| Spent(it.store_pending),
         )?;
         let spent = |us| Spent(Duration::from_micros(us));
         self.family(

@@ -54,7 +54,7 @@ impl MetricValue<'_> {
         }
     }
 
-    fn encode(self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+    pub(super) fn encode(self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         match self {
             Counter(n) => encoder.encode_counter::<NoLabelSet, _, f64>(&n, None),
             Spent(time) => encoder.encode_counter::<NoLabelSet, _, f64>(&time.as_secs_f64(), None),
@@ -70,6 +70,15 @@ impl MetricValue<'_> {
                 encoder.encode_histogram::<NoLabelSet>(sum, times.count(), &buckets, None)
             }
         }
+    }
+}
+
+/// Splits a metric's name into its stem and its unit.
+pub(super) fn split_unit(name: &str) -> (&str, Option<Unit>) {
+    match name.rsplit_once('_') {
+        Some((name, "seconds")) => (name, Some(Unit::Seconds)),
+        Some((name, "bytes")) => (name, Some(Unit::Bytes)),
+        _ => (name, None),
     }
 }
 
@@ -94,11 +103,7 @@ impl<'a, T> Scrape<'a, '_, T> {
             |(node, it): &'a (NodeId, T)| of(it).into_iter().map(|series| (node.as_str(), series));
         let all: Vec<_> = self.samples.iter().flat_map(of_node).collect();
         let Some((_, (_, first))) = all.first() else { return Ok(()) };
-        let (name, unit) = match name.rsplit_once('_') {
-            Some((name, "seconds")) => (name, Some(Unit::Seconds)),
-            Some((name, "bytes")) => (name, Some(Unit::Bytes)),
-            _ => (name, None),
-        };
+        let (name, unit) = split_unit(name);
         let mut family = self.encoder.encode_descriptor(name, help, unit.as_ref(), first.kind())?;
         for (node, (label, value)) in all {
             let labels: Vec<_> = [("node", node)].into_iter().chain(label).collect();

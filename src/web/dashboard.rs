@@ -1,14 +1,16 @@
 //! The state shared by all requests to a dashboard, and the extractors that enforce its access policy.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest};
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::Admin;
+use meshwork_actors::runtime::fair::TenantKey;
 use meshwork_actors::store::rollups;
+use meshwork_protocol::fair::Ledger;
 use meshwork_protocol::history::{History, HistoryFilter, MarkKind, Period};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::{Redact, Redacted};
@@ -18,7 +20,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch
 
 use super::error::ApiError;
 use super::throttle::{PAUSE_MAX, ReadThrottle};
-use crate::metrics::register_samples;
+use crate::metrics::{register_samples, register_web_tenants};
 use crate::node::{HealthReport, Mesh};
 use crate::web::access::{Access, OriginHeader, WebError};
 use crate::web::feed::{Feed, FeedHandle};
@@ -70,7 +72,7 @@ pub(super) struct Shared {
     pub(super) source: Arc<dyn Source>,
     pub(super) access: Access,
     pub(super) started: FeedHandle,
-    pub(super) registry: Registry,
+    pub(super) registry: RwLock<Registry>,
     pub(super) liveness: CachedHealth,
     pub(super) readiness: CachedHealth,
     pub(super) is_closed: watch::Sender<bool>,
@@ -259,7 +261,7 @@ impl Dashboard {
             source,
             access,
             started,
-            registry,
+            registry: RwLock::new(registry),
             liveness,
             readiness,
             is_closed,
@@ -271,6 +273,19 @@ impl Dashboard {
             waiting_producers: Semaphore::new(WAITERS_MAX).into(),
             searchers: Semaphore::new(SEARCHERS_MAX),
         })))
+    }
+
+    /// Adds the tenants of the [`Tenants`](crate::web::fair::Tenants) middleware to `/metrics`.
+    ///
+    /// Call this only once, before the server creates its workers. [`register_web_tenants`]
+    /// describes the arguments.
+    pub fn register_web_tenants<K: TenantKey>(
+        &self,
+        ledger: Arc<std::sync::Mutex<Ledger<K>>>,
+        label: impl Fn(&K) -> String + Send + Sync + 'static,
+    ) {
+        let mut registry = self.0.registry.write().unwrap_or_else(PoisonError::into_inner);
+        register_web_tenants(&mut registry, ledger, label);
     }
 
     /// Closes the event streams of all connected browsers, and answers the requests that wait for a

@@ -1,6 +1,8 @@
 //! The dashboard's routing table, and the handlers for static files, metrics, health checks and live
 //! events.
 
+use std::sync::PoisonError;
+
 use actix_web::dev::HttpServiceFactory;
 use actix_web::http::header;
 use actix_web::middleware::{DefaultHeaders, from_fn};
@@ -86,11 +88,12 @@ async fn unknown() -> Result<HttpResponse, ApiError> {
 async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, ApiError> {
     page.source.overviews().prepare_scrape().await;
     let mut body = String::new();
+    let registry = page.registry.read().unwrap_or_else(PoisonError::into_inner);
     let (kind, encoded) =
         if access::header(&request, "accept").is_some_and(|it| it.contains("openmetrics-text")) {
-            ("application/openmetrics-text; version=1.0.0", text::encode(&mut body, &page.registry))
+            ("application/openmetrics-text; version=1.0.0", text::encode(&mut body, &registry))
         } else {
-            ("text/plain; version=0.0.4", prometheus_text::encode(&mut body, &page.registry))
+            ("text/plain; version=0.0.4", prometheus_text::encode(&mut body, &registry))
         };
     encoded.map_err(|_| ApiError::unavailable("failed to encode the metrics"))?;
     Ok(HttpResponse::Ok().content_type(format!("{kind}; charset=utf-8")).body(body))

@@ -1,9 +1,13 @@
 //! The metrics and the dashboard's queries, checked by Prometheus's own tool.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use actix_web::{App, web};
 use meshwork::prelude::*;
+use meshwork::web::fair::{FairServer, Tenants};
+use meshwork::web::{Access, Dashboard, Listener};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{ask, metrics, serve};
 use meshwork_test_support::workspace;
@@ -84,18 +88,81 @@ async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     .await;
     let page = serve(&mesh);
     let text = ask(page.address(), "GET /metrics", &[]).await.1;
-    // Extrapolate the metrics as if the same load repeated every three seconds.
-    let series = text.lines().filter(|it| it.starts_with("meshwork_tenant_")).map(|line| {
+    assert_bystander_alert(&text, Some(r#"{tenant="popular"}"#));
+}
+
+#[actix::test]
+async fn flood_on_a_web_server_raises_an_alert_naming_the_tenant() {
+    let mesh = Mesh::builder("a").start().await.unwrap();
+    let (dashboard, ledger) = (Dashboard::new(&mesh, Access::local()).unwrap(), Arc::default());
+    dashboard.register_web_tenants(Arc::clone(&ledger), String::clone);
+    let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
+    let page = meshwork::web::serve(&dashboard, listener).unwrap();
+    let server = FairServer::new(move || {
+        let tenants = Tenants::new(|request| request.query_string().to_owned());
+        let handler = async |connections: web::Path<usize>| {
+            proxy(Proxy(*connections)).await.unwrap();
+            "done"
+        };
+        App::new().wrap(tenants.ledger(Arc::clone(&ledger))).route("/{n}", web::get().to(handler))
+    });
+    let server = server.workers(1).disable_signals().bind("127.0.0.1:0").unwrap();
+    let (address, server) = (server.addrs()[0], server.run());
+    let handle = server.handle();
+    actix_rt::spawn(server);
+    let mut text = String::new();
+    assert_eq!(ask(address, "GET /1500?popular", &["Connection: close"]).await.0, 200);
+    eventually("the bystander is counted", async || {
+        assert_eq!(ask(address, "GET /0?bystander", &["Connection: close"]).await.0, 200);
+        text = ask(page.address(), "GET /metrics", &[]).await.1;
+        let polls = text.lines().filter(|it| it.starts_with("meshwork_web_tenant_polls"));
+        polls.filter(|it| !it.ends_with(" 0")).count() >= 2
+    })
+    .await;
+    assert_bystander_alert(&text, Some(r#"{resource="web",tenant="popular"}"#));
+    handle.stop(false).await;
+}
+
+/// A lock on the database stands in for the slow commit of the first tenant's import.
+#[actix::test]
+async fn wait_for_the_store_raises_an_alert_unless_the_tenant_has_its_own_backlog() {
+    for (jobs, alert) in [(1, Some(r#"{resource="store",tenant="import"}"#)), (200, None)] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("jobs.db");
+        let node = Mesh::builder("a").store(Store::sqlite(&path));
+        let mesh = node.slots(0).job(proxy).start().await.unwrap();
+        let lock = rusqlite::Connection::open(&path).unwrap();
+        lock.execute_batch("BEGIN IMMEDIATE").unwrap();
+        let enqueue = async |tenant: &str, jobs: usize| {
+            mesh.enqueue_all((0..jobs).map(|_| Enqueue::new(&Proxy(0)).tenant(tenant)))
+                .await
+                .unwrap();
+        };
+        let unlock = async move {
+            actix_rt::time::sleep(Duration::from_secs(1)).await;
+            drop(lock);
+        };
+        futures_util::future::join3(enqueue("import", 300), enqueue("second", jobs), unlock).await;
+        let page = serve(&mesh);
+        assert_bystander_alert(&ask(page.address(), "GET /metrics", &[]).await.1, alert);
+        mesh.shutdown(mesh.drain_limit()).await;
+    }
+}
+
+/// Checks which alert fires, if any, when the load in the scraped `text` repeats every three seconds.
+fn assert_bystander_alert(text: &str, labels: Option<&str>) {
+    let expected: Vec<_> = labels.iter().map(|it| json!({ "labels": it, "value": 1 })).collect();
+    let series = text.lines().filter(|it| it.contains("tenant=")).map(|line| {
         let (series, value) = line.rsplit_once(' ').unwrap();
         json!({ "series": series, "values": format!("0+{}x10", 20.0 * value.parse::<f64>().unwrap()) })
     });
-    let alerts = r#"count(ALERTS{alertname="MeshworkBystandersDelayed",alertstate="firing",tenant="popular"})"#;
+    let alerts = r#"count by (resource, tenant) (ALERTS{alertname="MeshworkBystandersDelayed",alertstate="firing"})"#;
     let test = json!({
         "rule_files": [workspace().join("deploy/prometheus/alerts.yml")],
         "tests": [{
             "interval": "1m",
             "input_series": series.collect::<Vec<_>>(),
-            "promql_expr_test": [{ "expr": alerts, "eval_time": "6m", "exp_samples": [{ "labels": "{}", "value": 1 }] }],
+            "promql_expr_test": [{ "expr": alerts, "eval_time": "6m", "exp_samples": expected }],
         }],
     });
     let file = tempfile::NamedTempFile::new().unwrap();

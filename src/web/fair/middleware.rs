@@ -72,6 +72,7 @@ impl<K: TenantKey> Tenants<K> {
     }
 
     /// Records each tenant's usage in `ledger`, which all workers can share.
+    /// [`register_web_tenants`](crate::metrics::register_web_tenants) exports it to Prometheus.
     ///
     /// On a [`FairServer`](super::FairServer), a request adds two to `Usage::begun`: one for serving
     /// it, and one for reading the connection afterwards.

@@ -1,5 +1,11 @@
 //! Tests the contents of `/metrics`.
 
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use meshwork::fair::{Ledger, Usage};
+use meshwork::metrics::prometheus_client::encoding::prometheus_text;
+use meshwork::metrics::prometheus_client::registry::Registry;
 use meshwork::prelude::*;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Script, ask, metrics, script, serve};
@@ -21,10 +27,41 @@ async fn scrape_counts() -> String {
     text
 }
 
+/// Returns a function that scrapes the web tenants in `ledger`.
+fn web_scraper(ledger: Arc<Mutex<Ledger<u32>>>) -> impl Fn() -> String {
+    let mut registry = Registry::default();
+    meshwork::metrics::register_web_tenants(&mut registry, ledger, u32::to_string);
+    move || {
+        let mut text = String::new();
+        prometheus_text::encode(&mut text, &registry).unwrap();
+        text
+    }
+}
+
+#[test]
+fn only_busy_web_tenants_get_labels_and_no_usage_moves_into_or_out_of_other() {
+    let ledger: Arc<Mutex<Ledger<u32>>> = Arc::default();
+    let scrape = web_scraper(ledger.clone());
+    // Polls each tenant once. Returns the number of labels, and the polls of `other`.
+    let poll = |tenants: std::ops::Range<u32>, ms| {
+        let usage = Usage { polls: 1, busy: Duration::from_millis(ms), ..Usage::default() };
+        tenants.for_each(|tenant| ledger.lock().unwrap().add(&tenant, &usage));
+        let text = scrape();
+        let labels = text.matches("\nmeshwork_web_tenant_polls_total{").count();
+        (labels, value(&text, r#"web_tenant_polls_total{tenant="other"}"#))
+    };
+    assert_eq!(poll(0..1_000, 1), (1, 1_000.0));
+    assert_eq!(poll(999..1_000, 100), (2, 1_000.0));
+    assert_eq!(value(&scrape(), r#"web_tenant_polls_total{tenant="999"}"#), 2.0);
+    assert_eq!(poll(1_000..1_064, 1_000), (65, 1_000.0));
+    assert!(!scrape().contains(r#"tenant="999""#));
+}
+
 #[actix::test]
 async fn metrics_are_bounded_and_cover_all_alerts_and_dashboards() {
     let (_mesh, page, text) = metrics::scrape().await;
     assert_eq!(text.matches("\nmeshwork_tenant_enqueued_total{").count(), 65);
+    assert_eq!(text.matches("\nmeshwork_tenant_store_wait_seconds_count{").count(), 65);
     for line in [
         r#"meshwork_tenant_enqueued_total{node="a",tenant="other"} 236"#,
         r#"meshwork_tenant_enqueued_total{node="a",tenant="\"},\\"} 1"#,
@@ -41,7 +78,7 @@ async fn metrics_are_bounded_and_cover_all_alerts_and_dashboards() {
     let panels = include_str!("../../../deploy/grafana/meshwork.json");
     let scaling = include_str!("../../../deploy/kubernetes/scaled-object.yaml");
     let files = [panels, scaling, include_str!("../../../deploy/prometheus/alerts.yml")].concat();
-    let text = text + &scrape_counts().await;
+    let text = text + &scrape_counts().await + &web_scraper(Arc::default())();
     let is_exported =
         |name: &str| ['{', ' '].iter().any(|next| text.contains(&format!("\n{name}{next}")));
     for name in files.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)) {
@@ -63,6 +100,7 @@ async fn every_metric_that_an_alert_uses_is_exported_before_the_first_job() {
     eventually("the store is counted", async || mesh.overview().await.counted_ms.is_some()).await;
     let page = serve(&mesh);
     let text = ask(page.address(), "GET /metrics", &[]).await.1;
+    let text = text + &web_scraper(Arc::default())();
     let rules = include_str!("../../../deploy/prometheus/alerts.yml");
     let selectors =
         rules.split([' ', '\n', '(', ')', '[']).filter(|it| it.starts_with("meshwork_"));
