@@ -159,6 +159,8 @@ mod manual {
     struct LibrariesFair;
     #[doc = include_str!("../docs/libraries/passes.md")]
     struct LibrariesPasses;
+    #[doc = include_str!("../docs/operating/costs.md")]
+    struct OperatingCosts;
     #[doc = include_str!("../docs/operating/dashboard.md")]
     struct OperatingDashboard;
     #[doc = include_str!("../docs/operating/deploying.md")]
