@@ -106,3 +106,17 @@ fn doctor_prints_the_version_of_an_outdated_schema() {
         assert!(report.contains("schema version 6"), "{report}");
     }
 }
+
+#[test]
+#[cfg(unix)]
+fn file_that_is_named_like_a_url_opens_but_is_never_created() {
+    let sandbox = Sandbox::default();
+    for name in ["sqlite:app.db", "sqlite::memory:"] {
+        let refusal = String::from_utf8(sandbox.run(&["migrate", "--db", name]).stderr).unwrap();
+        assert!(refusal.contains("not as a URL") && !sandbox.path(name).exists(), "{refusal}");
+
+        fs::write(sandbox.path(name), fs::read(store_file("sqlite-9.db")).unwrap()).unwrap();
+        sandbox.json(&["migrate", "--db", name, "--json"]);
+        assert!(sandbox.json(&["jobs", "--db", name, "--json"]).len() > 1, "{name}");
+    }
+}

@@ -87,10 +87,26 @@ fn invalid_store_is_a_typed_error_without_the_password() {
         ("", ParseStoreError::Empty),
         ("${DATABASE_URL}", ParseStoreError::UnexpandedVariable),
         ("sqlite://jobs.db", ParseStoreError::SqliteUrl),
+        ("sqlite:app.db?mode=rwc", ParseStoreError::SqliteUrl),
+        ("sqlite::memory:", ParseStoreError::SqliteUrl),
+        ("file:app.db", ParseStoreError::SqliteUrl),
         ("mysql://app:secret@localhost/app", ParseStoreError::UnsupportedScheme("mysql".into())),
         ("app:secret@localhost/app", ParseStoreError::Malformed),
     ] {
-        assert_eq!(parse(text).err().unwrap().downcast_ref(), Some(&expected));
+        assert_eq!(parse(text).unwrap_err().downcast_ref(), Some(&expected));
         assert_eq!(text.parse::<Store>().err(), Some(expected.to_string()));
+    }
+}
+
+#[test]
+#[cfg(feature = "postgres")]
+fn debug_output_of_a_store_omits_the_password() {
+    for text in [
+        "postgres://app:secret@localhost/shop",
+        "postgres://app@localhost/shop?password=secret",
+        "host=localhost dbname=shop password=secret",
+    ] {
+        let shown = format!("{:?}", Store::parse(text).unwrap());
+        assert!(shown.contains("shop") && !shown.contains("secret"), "{shown}");
     }
 }

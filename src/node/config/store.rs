@@ -37,6 +37,13 @@ use meshwork_protocol::store::StoreError;
 #[derive(Clone)]
 pub struct Store(pub(crate) StoreKind);
 
+/// Shows the path or the URL, without its password.
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Store").field(&self.text().as_deref().unwrap_or("shared")).finish()
+    }
+}
+
 #[derive(Clone)]
 pub(crate) enum StoreKind {
     Memory(CrashRule),

@@ -26,7 +26,10 @@ pub enum ParseStoreError {
     #[error(transparent)]
     Postgres(#[from] UrlError),
     /// The text is the URL of a SQLite database, and not its path.
-    #[error("give a SQLite database as a plain file path, such as jobs.db, not as a URL")]
+    #[error(
+        "give a SQLite database as a plain file path, such as jobs.db, not as a URL; for your \
+         application's own file, use Store::shared_file or the setting shared_file"
+    )]
     SqliteUrl,
     /// The text is a path, but the feature `sqlite` is off.
     #[error("this program was built without SQLite")]
@@ -45,6 +48,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns a [`ParseStoreError`] if `text` is none of these, or if the store's feature is off.
+    /// A SQLite URL such as `sqlite:app.db` is an error, unless a file has exactly that name.
     ///
     /// # Examples
     ///
@@ -60,8 +64,13 @@ impl Store {
         if is_connection_string(text) {
             return Ok(Self::postgres(text)?);
         }
-        if has_placeholder(text) && !std::path::Path::new(text).exists() {
+        let exists = || std::path::Path::new(text).exists();
+        if has_placeholder(text) && !exists() {
             return Err(ParseStoreError::UnexpandedVariable);
+        }
+        // Drivers also accept these URLs without slashes, as in `sqlite:app.db`.
+        if matches!(text.split_once(':'), Some(("sqlite" | "sqlite3" | "file", _))) && !exists() {
+            return Err(ParseStoreError::SqliteUrl);
         }
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // Do not treat a malformed connection string as a path. Its password would appear in the
