@@ -3,8 +3,10 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use actix_rt::System;
 use actix_rt::task::JoinHandle;
-use futures_util::future::{LocalBoxFuture, maybe_done};
+use futures_util::future::{BoxFuture, LocalBoxFuture, maybe_done};
+use tokio::runtime::Handle;
 
 /// Spawns `future` on the current arbiter.
 ///
@@ -24,6 +26,20 @@ pub fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
 #[track_caller]
 fn spawn_boxed(future: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
     actix_rt::spawn(future)
+}
+
+/// Spawns `future` on the current arbiter, or else on the current tokio runtime.
+///
+/// Use this for a task that an attempt starts and that must outlive it. A test can run attempts
+/// without an arbiter, on a `LocalSet` that it drops afterwards.
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime.
+#[track_caller]
+pub fn spawn_anywhere(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    let future: BoxFuture<'static, ()> = Box::pin(future);
+    if System::is_registered() { spawn_boxed(future) } else { Handle::current().spawn(future) }
 }
 
 /// Waits for all `futures`, and returns their outputs in order.

@@ -20,7 +20,7 @@ use super::login::NewConnection;
 use super::search::search;
 use super::{memory, tls};
 use crate::runtime::clock::Clock;
-use crate::runtime::task::spawn;
+use crate::runtime::task::spawn_anywhere;
 use crate::runtime::throttle::Throttle;
 use crate::store::postgres::bounds::{CONNECT_WAIT, SHORTAGE_PAUSE};
 
@@ -80,7 +80,7 @@ impl ConnectionPool {
     /// Returns the reason if the pool has no connection at all and cannot open one.
     pub(in super::super) async fn take(&self) -> Result<PooledConnection, String> {
         self.idle_task.call_once(|| {
-            spawn(close_idle(Arc::downgrade(&self.pool), self.idle_timeout));
+            spawn_anywhere(close_idle(Arc::downgrade(&self.pool), self.idle_timeout));
         });
         loop {
             let permit = self.permits.clone().acquire_owned().await.map_err(|e| e.to_string())?;
@@ -93,7 +93,7 @@ impl ConnectionPool {
             if warnings.admit(Clock.now()).is_some() {
                 report_shortage(&error);
             }
-            spawn(async move {
+            spawn_anywhere(async move {
                 sleep(SHORTAGE_PAUSE).await;
                 drop(permit);
             });
@@ -174,7 +174,7 @@ impl Connect for PoolConnector {
                 Ok(NewConnection { client, driver, .. }) => {
                     // The driver's error can be ignored, because the client's next request reports
                     // the broken connection.
-                    Ok((client, spawn(async { drop(driver.await) })))
+                    Ok((client, spawn_anywhere(async { drop(driver.await) })))
                 }
                 Err(failure) => Err(memory::error(failure.reason).await),
             }
