@@ -195,6 +195,8 @@ pub(crate) struct Setup {
     pub(crate) hooks: Hooks,
     /// The node's handlers, with the defaults of their jobs.
     pub(crate) registered: HandlerSet,
+    /// The handlers whose jobs a test runs on behalf of this node.
+    pub(crate) run_by_test: HandlerSet,
     pub(crate) extensions: Extensions,
     /// The weights and limits of the tenants.
     pub(crate) tenants: Arc<TenantOptionsMap>,
@@ -240,6 +242,7 @@ impl JobWiring {
                 ring: w.reads("DequeOwner", &shared.ring),
                 table: w.reads("DequeOwner", &shared.table),
                 registered: setup.registered,
+                run_by_test: setup.run_by_test,
                 notices: setup.notices,
             };
             move |_| DequeOwner::new(dispatcher, setup, recipients.deque)

@@ -134,6 +134,8 @@ pub struct Setup {
     pub table: Arc<ArcSwap<MemberTable>>,
     /// The node's handlers, with the defaults of their jobs.
     pub registered: HandlerSet,
+    /// The handlers whose jobs a test runs on behalf of this node. They are never unserved.
+    pub run_by_test: HandlerSet,
     /// The store's notifications about jobs that were inserted without going through a node. `None`
     /// if the store sends no notifications.
     pub notices: Option<Notices>,
@@ -176,6 +178,19 @@ impl DequeOwner {
             host_events: Vec::new(),
             recipients,
         }
+    }
+
+    fn read_unserved(
+        &self,
+        request: Unserved,
+    ) -> LocalBoxFuture<'static, StoreResult<Vec<UnservedHandler>>> {
+        let read = self.recipients.store.unserved.call(request);
+        let run_by_test = self.setup.run_by_test.clone();
+        Box::pin(async move {
+            let mut unserved = read.await?;
+            unserved.retain(|it| !run_by_test.contains(&it.handler));
+            Ok(unserved)
+        })
     }
 
     /// Accepts all of the jobs or none, and completes when they are stored. Jobs enqueued by this
@@ -291,7 +306,7 @@ impl Carrier for DequeOwner {
             Effect::Retake { offer, request } => answer(ctx, store.retake(offer, request)),
             Effect::ReadHandlers(digest) => answer(ctx, store.handlers_of(digest)),
             Effect::ReadUnserved { by, known } => {
-                let read = store.unserved.call(Unserved { by, known });
+                let read = self.read_unserved(Unserved { by, known });
                 answer(ctx, async { Input::Unserved(read.await.ok()) });
             }
             Effect::Release(request) => store.release.tell(request),
@@ -591,7 +606,7 @@ impl Handler<ReadUnserved> for DequeOwner {
     fn handle(&mut self, _: ReadUnserved, _: &mut Self::Context) -> Self::Result {
         self.refresh();
         let by = self.driver.machine().handlers_of_members();
-        Box::pin(self.recipients.store.unserved.call(Unserved { by, known: Vec::new() }))
+        self.read_unserved(Unserved { by, known: Vec::new() })
     }
 }
 

@@ -54,6 +54,7 @@ impl MeshBuilder {
     /// Removes the features that reach outside the process or act on their own, such as passes and
     /// schedules. Jobs whose handlers need them can still be enqueued.
     pub(crate) fn sandboxed(mut self) -> Self {
+        self.program.is_under_test = true;
         self.program.singletons.clear();
         #[cfg(feature = "periodic")]
         self.periodic.clear();

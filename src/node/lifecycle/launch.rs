@@ -74,6 +74,8 @@ pub(crate) struct AppParts {
     pub(crate) links: Arc<dyn Links>,
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
+    /// Whether a `TestMesh` runs the handlers in place of the node.
+    pub(crate) is_under_test: bool,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
     pub(crate) singletons: SortedMap<String, SingletonDefinition>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
@@ -95,6 +97,7 @@ impl Default for AppParts {
             links: Arc::new(DirectLinks),
             data: HashMap::new(),
             handlers: Registrations::default(),
+            is_under_test: false,
             hooks: Vec::new(),
             singletons: SortedMap::new(),
             blocking: Vec::new(),
@@ -334,6 +337,7 @@ pub(crate) async fn start_actors(
             handlers: handlers.clone(),
             hooks,
             registered: all.clone(),
+            run_by_test: if program.is_under_test { all.clone() } else { HandlerSet::default() },
             extensions: extensions.clone(),
             tenants,
             cancel_grace: config.cancel_grace,

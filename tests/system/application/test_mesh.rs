@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use meshwork::monitoring::JobEvent;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{Client, MeshBuilder, PgTransaction};
@@ -101,6 +103,38 @@ async fn delay_on_postgres_is_ended_by_run_now_and_not_by_advance() {
     test.mesh().run_now(vec![ticket.id()]).await.unwrap();
     assert_eq!(test.drain().await.succeeded, 1);
     test.advance(DAY);
+}
+
+#[tokio::test]
+async fn only_a_handler_that_the_test_lacks_is_unserved() {
+    for db in Database::both().await {
+        let test = TestMesh::start_on(db.store(), node().job_elsewhere::<Book>()).await.unwrap();
+        let (mesh, mut events) = (test.mesh(), test.mesh().job_events(64));
+        mesh.submit(Counter::message("a", &Add)).await.unwrap();
+        mesh.submit(Enqueue::new(&Mail(1)).queue("new")).await.unwrap();
+        mesh.submit(Book(1)).await.unwrap();
+        let reported = loop {
+            if let Delivery::Event(JobEvent::Unserved { handler, .. }) =
+                events.next().await.unwrap()
+            {
+                break handler;
+            }
+        };
+        assert_eq!(reported.as_str(), "book");
+        let unserved = mesh.unserved().await.unwrap();
+        assert_eq!(unserved.into_iter().map(|it| it.handler).collect::<Vec<_>>(), [reported]);
+    }
+}
+
+#[tokio::test]
+async fn connection_for_transactions_outlives_a_drain() {
+    async fn backend(_: Add, tx: PgTransaction) -> Result<u32, JobError> {
+        Ok(tx.query_one("SELECT pg_backend_pid()::oid", &[]).await?.get(0))
+    }
+    let db = Database::postgres().await;
+    let test = TestMesh::start_on(db.store(), Mesh::builder("test").job(backend)).await.unwrap();
+    let first = test.run_until(test.mesh().ask(Add)).await.unwrap();
+    assert_eq!(test.run_until(test.mesh().ask(Add)).await.unwrap(), first);
 }
 
 async fn book_in_transactions(db: Database) {
