@@ -103,6 +103,13 @@ DECLARE
     until timestamptz;
     wait_ms integer;
 BEGIN
+    -- No other session can see the tables of a store that this transaction creates.
+    IF NOT EXISTS (
+        SELECT FROM json_to_recordset(current_setting('meshwork.objects_before')::json) o(kind text, name text)
+        WHERE o.kind = 'TABLE' AND o.name = 'store'
+    ) THEN
+        RETURN;
+    END IF;
     PERFORM meshwork.migration_stop_vacuums(relations, deadlock_ms);
     deadline := clock_timestamp() + interval '{MIGRATION_LOCK_WAIT_MS} ms';
     WHILE clock_timestamp() < deadline LOOP
