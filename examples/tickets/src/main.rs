@@ -29,6 +29,8 @@ type Reply<T> = Result<Json<T>, StatusCode>;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
+    // Dead jobs and halted flows are logged as errors.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let url = std::env::var("DATABASE_URL").context("set DATABASE_URL to a PostgreSQL URL")?;
     let token = std::env::var("ADMIN_TOKEN").context("set ADMIN_TOKEN to a long secret")?;
     let port = std::env::var("PORT").map_or(Ok(8080), |port| port.parse::<u16>());

@@ -1,0 +1,71 @@
+//! Runs a node over TLS in an application whose rustls has its default features, and so aws-lc-rs.
+
+use std::process::Command;
+use std::time::Duration;
+
+use meshwork::PgTransaction;
+use meshwork::prelude::*;
+use meshwork_test_support::postgres::Server;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+
+/// Writes a certificate and its key where the server looks for them.
+const CERTIFY: &str = "set -e
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 \
+        -addext basicConstraints=critical,CA:FALSE -keyout server.key -out server.crt
+    chown --reference=. server.key server.crt";
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct ListCiphers;
+
+impl Job for ListCiphers {
+    const NAME: &'static str = "list-ciphers";
+    type Output = Vec<String>;
+}
+
+async fn list_ciphers(_: ListCiphers, tx: PgTransaction) -> Result<Vec<String>, JobError> {
+    let ciphers = "SELECT array_agg(DISTINCT coalesce(cipher, 'none'))
+        FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_addr IS NOT NULL";
+    Ok(tx.query_one(ciphers, &[]).await?.get(0))
+}
+
+/// Returns the ciphers of a node's connections, as the server reports them.
+async fn negotiated_ciphers() -> Vec<String> {
+    let server = Server::start(false);
+    let data = server.folder().join("data");
+    let made = Command::new("sh").args(["-c", CERTIFY]).current_dir(&data).output().unwrap();
+    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    server.set(&[("ssl", "on")]);
+
+    let (port, root) = (server.port(), data.join("server.crt"));
+    let url = format!(
+        "postgres://postgres@127.0.0.1:{port}/postgres?sslmode=verify-full&sslrootcert={}",
+        root.display()
+    );
+    let node = Mesh::on(Store::parse(&url).unwrap()).job(list_ciphers);
+    let mesh = node.start_on_own_thread().await.unwrap();
+    let ciphers = mesh.ask(ListCiphers).await.unwrap();
+    mesh.shutdown(Duration::ZERO).await;
+    ciphers
+}
+
+#[tokio::test]
+async fn node_uses_the_only_provider_of_the_build() {
+    assert_eq!(negotiated_ciphers().await, ["TLS_AES_256_GCM_SHA384"]);
+    // This would panic if meshwork had enabled a second provider.
+    drop(rustls::ClientConfig::builder());
+}
+
+#[tokio::test]
+#[ignore = "needs a process of its own"]
+async fn node_uses_the_installed_provider() {
+    let cipher_suites = vec![aws_lc_rs::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256];
+    CryptoProvider { cipher_suites, ..aws_lc_rs::default_provider() }.install_default().unwrap();
+    assert_eq!(negotiated_ciphers().await, ["TLS_CHACHA20_POLY1305_SHA256"]);
+}
+
+/// A process can install only one provider.
+#[test]
+fn installed_provider_passes_in_its_own_process() {
+    let mut tests = Command::new(std::env::current_exe().unwrap());
+    assert!(tests.arg("--ignored").status().unwrap().success());
+}
