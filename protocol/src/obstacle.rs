@@ -37,13 +37,20 @@ pub enum Obstacle {
     /// A job of this kind has failed on this node, so the node leaves the job's last attempt to an
     /// unlinked peer.
     LastRetry,
+    /// The job's handler takes a transaction, and the node cannot open a connection for it.
+    NoConnection,
 }
 
 impl Obstacle {
     /// Returns `true` if the node leaves the job to its peers, instead of running it later.
     pub fn is_for_peers(self) -> bool {
-        use Obstacle::{Draining, Isolation, Isolator, LastRetry, OtherQueue, Quarantine};
-        matches!(self, Draining | OtherQueue | Quarantine | Isolation | Isolator | LastRetry)
+        use Obstacle::{
+            Draining, Isolation, Isolator, LastRetry, NoConnection, OtherQueue, Quarantine,
+        };
+        matches!(
+            self,
+            Draining | OtherQueue | Quarantine | Isolation | Isolator | LastRetry | NoConnection
+        )
     }
 
     /// Returns `true` if the obstacle is expected to pass soon, so that a job that the node has
@@ -68,6 +75,7 @@ impl fmt::Display for Obstacle {
             Self::QueueCap => "is at its cap for the queue",
             Self::OtherTenants => "keeps its next slot for another tenant",
             Self::LastRetry => "leaves the last attempt of such a job to another node",
+            Self::NoConnection => "has no database connection for the handler's transaction",
         })
     }
 }

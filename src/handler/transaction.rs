@@ -62,8 +62,8 @@ impl fmt::Debug for PgTransaction {
 }
 
 /// Runs a handler in a transaction, and commits or rolls back according to its result. The timeout
-/// starts once the transaction has begun. If no connection is available, the handler is not
-/// started.
+/// starts once the transaction has begun. If the node has lost its last connection since it took
+/// the job, the job is postponed. An at-most-once job cannot start again, so it waits instead.
 pub(super) async fn run(
     attempt: Attempt,
     limit: Option<Duration>,
@@ -74,10 +74,15 @@ pub(super) async fn run(
             "the handler takes a PgTransaction, but the node's store is not PostgreSQL".into(),
         );
     };
-    let transaction = match transactions.begin(attempt.job.claim()).await {
+    let (claim, at_most_once) = (attempt.job.claim(), attempt.job.spec.terms.at_most_once);
+    let begun = match at_most_once {
+        true => transactions.begin_once_connected(claim).await,
+        false => transactions.begin(claim).await,
+    };
+    let transaction = match begun {
         Ok(transaction) => transaction,
         Err(error) => {
-            let mut end = not_started(attempt.job.spec.terms.at_most_once, error);
+            let mut end = not_started(at_most_once, error);
             if let AttemptEnd::NotStarted { delay, .. } = &mut end {
                 // Back off in proportion to the length of the outage.
                 *delay += transactions.outage();

@@ -24,9 +24,12 @@ use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::jobs::deque::Dispatcher;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::steal::{RateLimit, Thief};
+use meshwork_protocol::sorted::SortedSet;
+use tokio::sync::watch;
 
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring};
@@ -204,6 +207,8 @@ pub(crate) struct Setup {
     pub(crate) cancel_grace: Duration,
     /// The store's notices about jobs that were enqueued without a node.
     pub(crate) notices: Option<Notices>,
+    /// The handlers that currently lack a database connection, or `None` if no handler needs one.
+    pub(crate) unconnected: Option<watch::Receiver<SortedSet<HandlerName>>>,
 }
 
 /// The job actors, connected but not yet started.
@@ -244,6 +249,7 @@ impl JobWiring {
                 registered: setup.registered,
                 run_by_test: setup.run_by_test,
                 notices: setup.notices,
+                unconnected: setup.unconnected,
             };
             move |_| DequeOwner::new(dispatcher, setup, recipients.deque)
         }));

@@ -38,7 +38,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::handlers::HandlerSet;
-use meshwork_protocol::id::Generation;
+use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
@@ -50,10 +50,11 @@ use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::{
     Inserted, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 pub use self::requests::StoreRecipients;
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
@@ -139,6 +140,8 @@ pub struct Setup {
     /// The store's notifications about jobs that were inserted without going through a node. `None`
     /// if the store sends no notifications.
     pub notices: Option<Notices>,
+    /// The handlers that currently lack a database connection, or `None` if no handler needs one.
+    pub unconnected: Option<watch::Receiver<SortedSet<HandlerName>>>,
 }
 
 /// The actor that accepts jobs and owns the deque, the node's local run queue.
@@ -342,6 +345,20 @@ impl Actor for DequeOwner {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        if let Some(mut unconnected) = self.setup.unconnected.take() {
+            // This precedes every other input, because any of them can cause the first claim.
+            let (now, handlers) = (self.driver.now(), unconnected.borrow_and_update().clone());
+            self.driver.machine_mut().handle(now, Input::Unconnected(handlers));
+            let me = ctx.address();
+            let forward = async move {
+                while unconnected.changed().await.is_ok() {
+                    me.do_send(Answered(Input::Unconnected(
+                        unconnected.borrow_and_update().clone(),
+                    )));
+                }
+            };
+            ctx.spawn(forward.into_actor(self));
+        }
         if let Some(mut notices) = self.setup.notices.take() {
             let (me, failed) = (ctx.address(), self.recipients.failed.clone());
             spawn(async move {

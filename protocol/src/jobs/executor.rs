@@ -801,16 +801,13 @@ impl Executor {
             _ => (Disposition::Cancelled, Duration::ZERO),
         };
         let (failed, again_in) = (disposition.is_failure(), disposition.delay());
-        // A job that moves to a peer without having failed could not be started here, for example
-        // for lack of a connection. A flow may also move because another release wrote its steps.
-        let has_failed = failed || retry_on.is_some() && again_in.is_some() && !job.has_steps;
         let (recorded, error) = disposition.into_outcome(job.attempt);
         // Report only the attempts that show whether this node is healthy. Snoozes and
         // cancellations do not. Nor do the retries of a pinned job: they all run here, so one bad
         // job could look like a broken node.
         let is_repeat = job.spec.pinned && job.attempt > 1;
-        if (has_failed || matches!(recorded, Some(Recorded::Succeeded(_)))) && !is_repeat {
-            self.report(ExecutorReport::Attempt { job: job.spec.clone(), has_failed });
+        if (failed || matches!(recorded, Some(Recorded::Succeeded(_)))) && !is_repeat {
+            self.report(ExecutorReport::Attempt { job: job.spec.clone(), has_failed: failed });
         }
         match (again_in.map(|due_in| Nudge { priority, due_in }), retry_on) {
             (Some(nudge), Some(node)) => {

@@ -22,7 +22,7 @@ use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres-no-provider")]
-use meshwork_actors::store::postgres::Transactions;
+use meshwork_actors::store::postgres::{Transactions, keep_connected};
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::handlers::HandlerSet;
@@ -193,6 +193,8 @@ pub(crate) async fn start_actors(
     let shutdown = watch::Sender::new(None);
     let (announced, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
+    #[cfg(feature = "postgres-no-provider")]
+    let transactional = program.handlers.transactional();
     let RegisteredHandlers { handlers, here, all, known, limits, chunks, types, codecs } =
         program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
@@ -231,6 +233,15 @@ pub(crate) async fn start_actors(
             return Err(error);
         }
     };
+    #[cfg(feature = "postgres-no-provider")]
+    let unconnected = match extensions.get::<Transactions>() {
+        Some(pool) if config.slots > 0 && !transactional.is_empty() => {
+            Some(keep_connected(pool, transactional, store.clone(), &arbiters.tenants[0]).await)
+        }
+        _ => None,
+    };
+    #[cfg(not(feature = "postgres-no-provider"))]
+    let unconnected = None;
     if let Some(notices) = &notices {
         extensions = extensions.with(notices.mail_router());
     }
@@ -342,6 +353,7 @@ pub(crate) async fn start_actors(
             tenants,
             cancel_grace: config.cancel_grace,
             notices,
+            unconnected,
         },
         singletons: Singletons {
             definitions: program.singletons,

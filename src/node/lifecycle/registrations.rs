@@ -79,6 +79,14 @@ pub(crate) struct Registrations {
 }
 
 impl Registrations {
+    /// Returns the handlers that take a `PgTransaction`.
+    #[cfg(feature = "postgres-no-provider")]
+    pub(crate) fn transactional(&self) -> SortedSet<HandlerName> {
+        let handlers =
+            self.here.iter().filter(|it| it.needs.contains(&crate::handler::TRANSACTIONS));
+        handlers.filter_map(|it| HandlerName::new(&it.name).ok()).collect()
+    }
+
     /// Records that `J::NAME` means the type `J` on this node.
     pub(crate) fn add_type<J: Job>(&mut self) {
         self.job_types.push((J::NAME, DataType::of::<J>()));

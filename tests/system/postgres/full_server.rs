@@ -194,24 +194,27 @@ async fn idle_connections_close_and_handlers_share_the_last_one() {
     .await;
     role.limit(0);
     sleep(Duration::from_secs(2)).await;
-    // These jobs would be dead if they found no connection.
     book_many(&mesh, 16, || Enqueue::new(&Book).at_most_once()).await;
     assert_eq!(deposit(&mesh).await, 2);
     mesh.shutdown(LIMIT).await;
 }
 
 #[actix::test]
-async fn node_without_a_connection_for_transactions_leaves_those_jobs_to_its_peer() {
+async fn node_takes_transactional_jobs_only_while_it_has_a_connection_for_them() {
     let role = Role::with_limit(2).await;
+    let (starved, once) =
+        (node(&role.url()).start().await.unwrap(), || Enqueue::new(&Book).at_most_once());
+    let first = starved.enqueue(once()).await.unwrap();
+    assert_eq!(deposit(&starved).await, 1);
+
     let healthy = node(&SERVER.url(&role.0)).start().await.unwrap();
-    let starved = node(&role.url()).start().await.unwrap();
-    eventually("the node reports a quarantine", async || {
-        starved.enqueue(Enqueue::new(&Book).max_attempts(1)).await.unwrap();
-        sleep(Duration::from_millis(50)).await;
-        !starved.quarantined().await.is_empty()
-    })
-    .await;
-    let unfinished = "SELECT count(*) FROM meshwork.job WHERE state <> 'succeeded'";
-    eventually("all jobs succeed", async || SERVER.ask(&role.0, unfinished) == "0").await;
-    tokio::join!(healthy.shutdown(LIMIT), starved.shutdown(LIMIT));
+    book_many(&starved, 16, once).await;
+    assert_eq!(timeout(LIMIT, starved.outcome(&first)).await.unwrap(), Ok(Outcome::Succeeded(())));
+    healthy.shutdown(LIMIT).await;
+
+    role.limit(-1);
+    book_many(&starved, 2, once).await;
+    starved.shutdown(LIMIT).await;
+    drop(starved);
+    eventually("all connections close", async || role.sessions("true") == 0).await;
 }

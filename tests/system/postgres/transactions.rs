@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use meshwork::prelude::*;
-use meshwork::{JobEvent, JobId, PgTransaction, PostgresOptions, StartError};
+use meshwork::{JobId, PgTransaction, PostgresOptions, StartError};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::PostgresStore;
+use meshwork_protocol::obstacle::Obstacle;
 use meshwork_protocol::store::Identify;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::eventually;
@@ -209,35 +209,30 @@ async fn dropping_a_handler_cancels_its_blocked_statement() {
 }
 
 #[actix::test]
-async fn refused_connection_does_not_consume_an_attempt() {
-    let database = database();
-    let mesh = node(&database).job(add).job(plain).start().await.unwrap();
-    // Run a job without a transaction, so that the store has opened its connections while the
-    // handlers' pool is still empty.
-    let ticket = mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
-    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(())));
-    let take = |any| format!("ALTER DATABASE {database} ALLOW_CONNECTIONS {any}");
-    SERVER.ask("postgres", &take(false));
-    let mut events = mesh.job_events(64);
-    let ticket = mesh.enqueue(one("late", 0).max_attempts(1)).await.unwrap();
-    for _ in 0..2 {
-        let recorded = loop {
-            let Delivery::Event(event) = events.next().await.unwrap() else { continue };
-            let JobEvent::Ended { recorded, .. } = event else { continue };
-            break recorded;
+async fn losing_the_last_connection_costs_a_started_job_no_attempt() {
+    let test = async |job: Enqueue<Add>| {
+        let database = database();
+        let disconnect = async |_: Plain, tx: PgTransaction| {
+            Ok::<_, JobError>(
+                tx.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await?,
+            )
         };
-        assert_eq!(recorded, None, "its handler was not begun");
-    }
-    SERVER.ask("postgres", &take(true));
-    // The first backoff is one second. The next is longer by the duration of the outage.
-    let pause = format!(
-        "SELECT due_ms - (meshwork.clock()).steady_ms > 1000 FROM meshwork.job_states WHERE id = '{}'",
-        ticket.id()
-    );
-    assert_eq!(SERVER.ask(&database, &pause), "t");
-    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
-    assert_eq!(count(&database, "late"), "1");
-    mesh.shutdown(Duration::from_secs(5)).await;
+        let mesh = node(&database).job(add).job(disconnect).start().await.unwrap();
+        let allow = |any| format!("ALTER DATABASE {database} ALLOW_CONNECTIONS {any}");
+        SERVER.ask("postgres", &allow(false));
+        mesh.call(Enqueue::new(&Plain).max_attempts(1)).await.unwrap_err();
+        let ticket = mesh.enqueue(job).await.unwrap();
+        eventually("the node reports that it takes no such jobs", async || {
+            let nodes = mesh.nodes().await.unwrap();
+            nodes.iter().flat_map(|it| &it.exclusions).any(|it| it.1 == Obstacle::NoConnection)
+        })
+        .await;
+        SERVER.ask("postgres", &allow(true));
+        assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
+        assert_eq!(count(&database, "late"), "1");
+        mesh.shutdown(Duration::from_secs(5)).await;
+    };
+    tokio::join!(test(one("late", 0).max_attempts(1)), test(one("late", 0).at_most_once()));
 }
 
 #[actix::test]

@@ -104,6 +104,7 @@ use self::bounds::TASK_UNITS;
 use self::database::PgDatabase;
 use self::exchange::ExchangeRequest;
 pub use self::jobs::enqueue::{insert, insert_batch};
+pub use self::jobs::pool_keeper::keep_connected;
 pub use self::jobs::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
 pub use self::migrate::{ConnectError, migrate, migrate_to};
 pub use self::migration_plan::{migration_sql, migration_sql_in_transaction};

@@ -589,6 +589,13 @@ impl Machine for Dispatcher {
                 }
                 self.receive(now, jobs, source == JobSource::Stolen);
             }
+            Input::Unconnected(handlers) => {
+                if !self.exclusions.unconnected.is_subset(&handlers) {
+                    self.poller.nudged(now, Nudge::WAKE, &self.roles);
+                }
+                self.exclusions.unconnected = handlers;
+                self.release_excluded(now);
+            }
             Input::Release(space) => self.capacity.release(space),
             Input::LowWater(jobs) => self.low_water = jobs,
             Input::PeerEnded(node) => {

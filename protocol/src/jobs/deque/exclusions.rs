@@ -6,16 +6,20 @@
 use super::last_retries::LastRetries;
 use super::suspect_routing::SuspectRouting;
 use crate::fair::BlockedKinds;
+use crate::id::HandlerName;
 use crate::job::JobSpec;
 use crate::jobs::quarantine::Quarantine;
 use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::peers::Peers;
+use crate::sorted::SortedSet;
 
 /// The conditions that currently exclude jobs from this node.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions {
     /// The pairs of tenant and handler that have a job which blocks one of the executor's threads.
     pub(super) blocking: BlockedKinds,
+    /// The handlers for which the node has no database connection.
+    pub(super) unconnected: SortedSet<HandlerName>,
     pub(super) quarantine: Quarantine,
     pub(super) suspect_routing: SuspectRouting,
     pub(super) last_retries: LastRetries,
@@ -30,7 +34,9 @@ impl Exclusions {
         peers: &Peers,
     ) -> Option<Obstacle> {
         let blocks = || self.blocking.contains(&(job.tenant.clone(), job.handler.clone()));
-        if self.quarantine.excludes(job) {
+        if self.unconnected.contains(&job.handler) {
+            Some(Obstacle::NoConnection)
+        } else if self.quarantine.excludes(job) {
             Some(Obstacle::Quarantine)
         } else if self.suspect_routing.is_active && !is_suspect && peers.run(&job.handler) {
             Some(Obstacle::Isolation)
@@ -43,6 +49,8 @@ impl Exclusions {
     /// are left to unlinked peers.
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
+        let unconnected = self.unconnected.iter().cloned().map(ExcludedJobs::Handler);
+        list.extend(unconnected.map(|jobs| (jobs, Obstacle::NoConnection)));
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
         // A claim cannot ask for crash suspects only, and skipping a handler would skip its
         // suspects too. No handler is therefore skipped while the store may have more suspects.
@@ -62,6 +70,7 @@ impl Exclusions {
     /// promptly. It also does not steal, because it cannot choose which jobs it is offered.
     pub(super) fn leaves_jobs(&self) -> bool {
         self.suspect_routing.is_active
+            || !self.unconnected.is_empty()
             || self.quarantine.is_excluding()
             || self.last_retries.excluded().next().is_some()
     }

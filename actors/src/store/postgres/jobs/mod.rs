@@ -9,6 +9,7 @@ pub(super) mod enqueue;
 pub(super) mod lookup;
 pub(super) mod output;
 pub(super) mod polls;
+pub(super) mod pool_keeper;
 pub(super) mod prerequisites;
 pub(super) mod queues;
 pub(super) mod retention;

@@ -11,17 +11,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use actix_rt::time::{Instant, timeout};
+use actix_rt::time::{Instant, sleep, timeout};
 use deadpool_postgres::{ClientWrapper, Object};
 use futures_util::future::{BoxFuture, join};
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
+use tokio::sync::watch;
 use tokio_postgres::{Client, Error, Row};
 
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::postgres::bounds::{RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
+use crate::store::postgres::bounds::{RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX, SHORTAGE_PAUSE};
 use crate::store::postgres::connect::{ConnectionPool, PooledConnection, cancel, explain};
 use crate::store::postgres::migrate::ConnectError;
 use crate::store::postgres::options::PostgresOptions;
@@ -41,6 +42,8 @@ pub struct Transactions {
     pool: ConnectionPool,
     options: Arc<PostgresOptions>,
     outage: Mutex<Outage>,
+    /// Whether the latest request for a connection found none open, and failed to open one.
+    pub(super) is_refused: watch::Sender<bool>,
 }
 
 /// Tracks failures to begin a transaction.
@@ -51,8 +54,7 @@ struct Outage {
 }
 
 impl Transactions {
-    /// Creates a pool for the database of the node's store. It connects when a handler first needs
-    /// a connection.
+    /// Creates a pool for the database of the node's store. It opens no connection yet.
     ///
     /// # Errors
     /// Returns a [`ConnectError`] if the pool cannot be created.
@@ -60,7 +62,12 @@ impl Transactions {
         let failed = |reason| ConnectError::Failed { database: options.to_string(), reason };
         let pool = ConnectionPool::new(options).map_err(failed)?;
         let outage = Outage { since: None, warnings: Throttle::new(WARN_EVERY) };
-        Ok(Self { pool, options: Arc::new(options.clone()), outage: Mutex::new(outage) })
+        Ok(Self {
+            pool,
+            options: Arc::new(options.clone()),
+            outage: Mutex::new(outage),
+            is_refused: watch::Sender::new(false),
+        })
     }
 
     /// Begins a transaction for the attempt that `claim` started.
@@ -71,7 +78,21 @@ impl Transactions {
     /// # Errors
     /// Returns a message if the transaction cannot be started.
     pub async fn begin(&self, claim: Claim) -> Result<JobTransaction, String> {
-        self.begin_with(claim, transaction_lock(&claim.job, None)).await
+        self.begin_on(self.connection().await?, claim, None).await
+    }
+
+    /// Begins a transaction like [`begin`](Self::begin), but waits for as long as no connection can
+    /// be opened.
+    ///
+    /// # Errors
+    /// Returns a message if the transaction cannot be started on an open connection.
+    pub async fn begin_once_connected(&self, claim: Claim) -> Result<JobTransaction, String> {
+        loop {
+            if let Ok(connection) = self.connection().await {
+                return self.begin_on(connection, claim, None).await;
+            }
+            sleep(SHORTAGE_PAUSE).await;
+        }
     }
 
     /// Begins a transaction for one step of a job, like [`begin`](Self::begin). It ends only an earlier
@@ -80,7 +101,7 @@ impl Transactions {
     /// # Errors
     /// Returns a message if the transaction cannot be started.
     pub async fn begin_step(&self, claim: Claim, name: &str) -> Result<JobTransaction, String> {
-        self.begin_with(claim, transaction_lock(&claim.job, Some(name))).await
+        self.begin_on(self.connection().await?, claim, Some(name)).await
     }
 
     /// Returns the statement that stores a step in any transaction. It takes a [`step_parameter`].
@@ -88,21 +109,32 @@ impl Transactions {
         in_schema(RECORD_STEP, self.options.schema()).into()
     }
 
-    fn begin_with(&self, claim: Claim, lock: i64) -> BoxFuture<'_, Result<JobTransaction, String>> {
-        Box::pin(async move {
-            let begun = self.try_begin(claim, lock).await;
-            let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
-            self.note(begun.as_ref().err());
-            begun
+    pub(super) fn connection(&self) -> BoxFuture<'_, Result<PooledConnection, String>> {
+        Box::pin(async {
+            let taken = self.pool.take().await;
+            let is_refused = taken.is_err();
+            self.is_refused.send_if_modified(|it| std::mem::replace(it, is_refused) != is_refused);
+            taken.map_err(|reason| self.note_failure(&reason))
         })
     }
 
-    async fn try_begin(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
-        let connection = self.pool.take().await?;
-        let it =
-            JobTransaction { connection: Some(connection), claim, options: self.options.clone() };
-        it.take_over(lock).await.map_err(|e| explain(&e))?;
-        Ok(it)
+    fn begin_on(
+        &self,
+        connection: PooledConnection,
+        claim: Claim,
+        step: Option<&str>,
+    ) -> BoxFuture<'_, Result<JobTransaction, String>> {
+        let lock = transaction_lock(&claim.job, step);
+        Box::pin(async move {
+            let it = JobTransaction {
+                connection: Some(connection),
+                claim,
+                options: self.options.clone(),
+            };
+            it.take_over(lock).await.map_err(|error| self.note_failure(&explain(&error)))?;
+            self.lock().since = None;
+            Ok(it)
+        })
     }
 
     /// Returns how long attempts to begin a transaction have been failing, capped at ten seconds.
@@ -117,21 +149,19 @@ impl Transactions {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the result of beginning a transaction. Logs at most one failure per minute.
-    fn note(&self, error: Option<&String>) {
-        let mut outage = self.lock();
-        let Some(error) = error else {
-            outage.since = None;
-            return;
-        };
+    /// Records a failure to begin a transaction, and returns its message. Logs at most one failure
+    /// per minute.
+    fn note_failure(&self, reason: &str) -> String {
+        let (mut outage, error) = (self.lock(), format!("{}: {reason}", self.options));
         outage.since.get_or_insert_with(Instant::now);
         if outage.warnings.admit(Clock.now()).is_some() {
             tracing::warn!(
                 error,
                 runbook = "docs/RUNBOOK.md#no-transaction",
-                "failed to begin a transaction for a handler; its job is postponed",
+                "failed to begin a transaction for handlers; their jobs wait or run on other nodes",
             );
         }
+        error
     }
 }
 

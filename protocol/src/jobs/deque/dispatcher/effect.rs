@@ -17,7 +17,7 @@ use crate::jobs::roles::PeerProfile;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::nudge::Nudge;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::survey::Survey;
@@ -108,6 +108,8 @@ pub enum Input {
     Handlers(HandlersDigest, Option<HandlerSet>),
     /// The answer to [`Effect::ReadUnserved`], or `None` if the request failed.
     Unserved(Option<Vec<UnservedHandler>>),
+    /// The handlers for which the node has no database connection from now on.
+    Unconnected(SortedSet<HandlerName>),
     /// A peer has died or left, and needs no more hints.
     PeerEnded(NodeId),
     /// The result of an insert. Each plan from [`Dispatcher::enqueue`](super::Dispatcher::enqueue)

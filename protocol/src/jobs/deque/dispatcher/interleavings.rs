@@ -74,7 +74,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => Just(Op::Acquire),
         8 => prop::option::weighted(0.9, (0usize..6, any::<u8>())).prop_map(Op::Claimed),
         6 => (0usize..4, any::<u8>(), any::<bool>()).prop_map(|(n, left, hands)| Op::Credit(n, left, hands)),
-        3 => (0u8..9, 0u8..3).prop_map(|(which, tenant)| Op::Report(which, tenant)),
+        3 => (0u8..10, 0u8..3).prop_map(|(which, tenant)| Op::Report(which, tenant)),
         3 => (-1i16..3, prop_oneof![Just(0), 0u64..500]).prop_map(|(above, ms)| Op::Nudged(above, ms)),
         5 => (0u8..11, any::<u8>()).prop_map(|(which, n)| Op::Other(which, n)),
         5 => (0u8..3, 0usize..6).prop_map(|(thief, max)| Op::Surrender(thief, max)),
@@ -157,6 +157,7 @@ fn kind(input: &Input) -> usize {
             ExecutorReport::Outlasted => 27,
             ExecutorReport::Resumed(_) => 28,
         },
+        Input::Unconnected(_) => 29,
     }
 }
 
@@ -416,6 +417,10 @@ impl Model {
             }
             Op::Claimed(answer) => self.claimed(answer),
             Op::Credit(more, leaving, hands_over) => self.credit(more, leaving, hands_over),
+            Op::Report(9, of) => {
+                let handlers = (of == 0).then(|| handler("digest"));
+                self.handle(Input::Unconnected(handlers.into_iter().collect()));
+            }
             Op::Report(which, of) => self.report(which, tenant(of.into())),
             Op::Nudged(priority, ms) => {
                 self.is_nudged |= ms == 0;
@@ -647,5 +652,5 @@ fn generated_operations_cover_every_kind_of_dispatcher_input() {
         model.step(op().new_tree(&mut runner).unwrap().current());
         model.follow();
     }
-    assert_eq!(model.sent, (0..=28).collect());
+    assert_eq!(model.sent, (0..=29).collect());
 }

@@ -1,0 +1,64 @@
+//! Keeps a connection open for a node's transactional handlers, and reports when there is none.
+
+use std::sync::Arc;
+
+use actix_rt::ArbiterHandle;
+use actix_rt::time::timeout;
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::sorted::SortedSet;
+use meshwork_protocol::store::Leases;
+use meshwork_protocol::store::inspect::census::ReadClock;
+use tokio::sync::watch;
+
+use super::transactions::Transactions;
+use crate::store::messages::StoreHandle;
+use crate::store::postgres::bounds::SHORTAGE_PAUSE;
+
+/// Tries to open the pool's first connection on `arbiter`, and returns a channel that holds
+/// `handlers` whenever the pool has been refused its only connection.
+///
+/// The node takes no jobs of those handlers meanwhile, so a task repeats the login in their place.
+/// That task ends when the channel is dropped.
+pub async fn keep_connected(
+    pool: Arc<Transactions>,
+    handlers: SortedSet<HandlerName>,
+    store: StoreHandle,
+    arbiter: &ArbiterHandle,
+) -> watch::Receiver<SortedSet<HandlerName>> {
+    let (sender, mut unconnected) = watch::channel(SortedSet::new());
+    arbiter.spawn(async move {
+        tokio::select! {
+            () = keep(&pool, &handlers, &store, &sender) => {}
+            () = sender.closed() => {}
+        }
+    });
+    _ = unconnected.changed().await;
+    unconnected
+}
+
+async fn keep(
+    pool: &Transactions,
+    handlers: &SortedSet<HandlerName>,
+    store: &StoreHandle,
+    unconnected: &watch::Sender<SortedSet<HandlerName>>,
+) {
+    let mut refusals = pool.is_refused.subscribe();
+    drop(pool.connection().await);
+    loop {
+        let is_refused = *refusals.borrow_and_update();
+        unconnected.send_replace(if is_refused { handlers.clone() } else { SortedSet::new() });
+        if !is_refused {
+            _ = refusals.changed().await;
+        } else if timeout(SHORTAGE_PAUSE, refusals.changed()).await.is_err()
+            && has_essential_connections(store).await
+        {
+            drop(pool.connection().await);
+        }
+    }
+}
+
+/// Sends one request on the connection for jobs and one on that for leases. On a full server, the
+/// pool would otherwise take the place of one that is reconnecting.
+async fn has_essential_connections(store: &StoreHandle) -> bool {
+    store.call(ReadClock).await.is_ok() && store.call(Leases).await.is_ok()
+}
