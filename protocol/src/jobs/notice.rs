@@ -1,5 +1,7 @@
 //! The notifications that a store sends to its own node.
 
+use sha2::{Digest, Sha256};
+
 use crate::hint::Hint;
 use crate::id::{HandlerName, JobId, NodeId};
 use crate::nudge::Nudge;
@@ -40,4 +42,13 @@ pub enum Notice {
         /// The [digest](crate::store::flows::mailbox::MailSource::digest) of the source.
         source: u32,
     },
+}
+
+/// Returns the bits that hide a source's digest in a PostgreSQL notification with this `tag`.
+///
+/// Every role can listen, and could match a plain digest against likely names. Only the roles that
+/// can read the tables know `store_id`.
+pub fn digest_mask(store_id: i64, tag: &str) -> u32 {
+    let hash = Sha256::digest(format!("{store_id} {tag}"));
+    u32::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }

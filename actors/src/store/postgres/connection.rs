@@ -283,7 +283,7 @@ impl PgConnection {
             AsyncMessage::Notification(notification) => {
                 let state = &mut *self.database.state();
                 if let Some(listener) = state.listener.as_mut().or(state.client.as_mut()) {
-                    listener.forward(notification.payload());
+                    listener.forward(notification.payload(), self.database.id());
                 }
                 true
             }

@@ -8,7 +8,7 @@ use actix_rt::time::Instant;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
-use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::jobs::notice::{Notice, digest_mask};
 use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use tokio::sync::mpsc;
@@ -35,8 +35,8 @@ impl NoticeListener {
         let _ = self.notices.try_send(notice);
     }
 
-    pub(super) fn forward(&mut self, payload: &str) {
-        let Some(notice) = notice(payload, &self.node) else { return };
+    pub(super) fn forward(&mut self, payload: &str, store_id: i64) {
+        let Some(notice) = notice(payload, &self.node, store_id) else { return };
         if matches!(notice, Notice::Announced { .. }) {
             self.announced_at = Some(Instant::now());
         }
@@ -61,16 +61,18 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
 /// - `AFFINITY PRIORITY MILLISECONDS`, followed by the `ticket` of `Notice::Announced` if it is an
 ///   announcement
 ///
-/// - `OWNER ready JOB DIGEST`
+/// - `OWNER ready JOB TAG MASKED_DIGEST`
 ///
 /// - `RECEIVER hint SENDER HINT`
 ///
 /// - `AFFINITY message for handler HANDLER`
-fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
+fn notice(payload: &str, me: &NodeId, store_id: i64) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
     if let Some(text) = rest.strip_prefix("ready ") {
-        let (job, digest) = text.split_once(' ').filter(|_| affinity == me.as_str())?;
-        return Some(Notice::Mail { job: job.parse().ok()?, source: digest.parse().ok()? });
+        let (job, text) = text.split_once(' ').filter(|_| affinity == me.as_str())?;
+        let (tag, masked) = text.split_once(' ')?;
+        let source = masked.parse::<u32>().ok()? ^ digest_mask(store_id, tag);
+        return Some(Notice::Mail { job: job.parse().ok()?, source });
     }
     if let Some(text) = rest.strip_prefix("hint ") {
         let (from, hint) =
@@ -99,16 +101,16 @@ mod tests {
     fn nudge_reaches_its_target_and_announcement_reaches_all_nodes() {
         let [me, other] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let nudge = Nudge { priority: 7, due_in: Duration::from_millis(250) };
-        assert_eq!(notice("a 7 250", &me), Some(Notice::Nudge(nudge)));
-        assert_eq!(notice("sql -3 0", &me), Some(Notice::Nudge(Nudge::now(-3))));
+        assert_eq!(notice("a 7 250", &me, 0), Some(Notice::Nudge(nudge)));
+        assert_eq!(notice("sql -3 0", &me, 0), Some(Notice::Nudge(Nudge::now(-3))));
         for (payload, node) in [("b 7 250 9", Some(other)), ("sql 7 250 9", None)] {
-            assert_eq!(notice(payload, &me), Some(Notice::Announced { node, nudge, ticket: 9 }));
+            assert_eq!(notice(payload, &me, 0), Some(Notice::Announced { node, nudge, ticket: 9 }));
         }
         let handler = HandlerName::new("add").unwrap();
-        assert_eq!(notice("a message for handler add", &me), Some(Notice::Message { handler }));
-        assert_eq!(notice("b message for handler add", &me), None);
+        assert_eq!(notice("a message for handler add", &me, 0), Some(Notice::Message { handler }));
+        assert_eq!(notice("b message for handler add", &me, 0), None);
         for invalid in ["b 7 0", "", "a", "a x 0", "a 1 -1", "a 99999 0", "a 1 0 x"] {
-            assert_eq!(notice(invalid, &me), None, "{invalid}");
+            assert_eq!(notice(invalid, &me, 0), None, "{invalid}");
         }
     }
 }

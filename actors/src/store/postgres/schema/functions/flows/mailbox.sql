@@ -199,19 +199,23 @@ BEGIN
         PERFORM meshwork.wake(of_job, it.token, of_source);
     END IF;
     RETURN CASE WHEN it.node IS NULL THEN false WHEN it.owner = caller THEN true
-        ELSE pg_notify('meshwork', concat_ws(' ', it.node, 'ready', of_job, meshwork.source_digest(of_source))) IS NULL END;
+        ELSE pg_notify('meshwork', concat_ws(' ', it.node, 'ready', of_job, meshwork.masked_digest(of_job, of_source))) IS NULL END;
 END $$;
 
--- Computes `MailSource::digest`. The names of steps and signals can contain users' data, and every role can listen.
-CREATE OR REPLACE FUNCTION meshwork.source_digest(source text) RETURNS bigint LANGUAGE plpgsql STABLE STRICT AS $$
+-- Returns a tag, and `MailSource::digest` under that tag's `digest_mask`, because the names of steps and signals can
+-- contain users' data. The tag is a keyed hash and not random, so that the server still merges equal notifications.
+CREATE OR REPLACE FUNCTION meshwork.masked_digest(job uuid, source text) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE
     bytes bytea := convert_to(source, 'UTF8');
     digest bigint := 2166136261;
+    secret text := (SELECT s.id || ' ' FROM meshwork.store s);
+    tag text := left(encode(sha256(convert_to(secret || job, 'UTF8') || bytes), 'hex'), 16);
+    mask bigint := ('x' || left(encode(sha256(convert_to(secret || tag, 'UTF8')), 'hex'), 8))::bit(32)::bigint;
 BEGIN
     FOR i IN 0..length(bytes) - 1 LOOP
         digest := ((digest # get_byte(bytes, i)) * 16777619) & 4294967295;
     END LOOP;
-    RETURN digest;
+    RETURN tag || ' ' || (digest # mask);
 END $$;
 
 -- Returns the entries of `Events`, each kind in its order. Of the copies of a signal, the first one counts.
