@@ -76,6 +76,13 @@ impl Directory {
         }
     }
 
+    /// Counts a node that publishes without a known lease as live until the next listing, which
+    /// then ends this placeholder generation with a gap. Such a node has outlived its lease, and
+    /// may stop before any listing shows it again.
+    pub(super) fn heard_unlisted(&mut self, node: &NodeId) {
+        self.greeted(node, Generation(0));
+    }
+
     pub(super) fn departed(&mut self, now: Instant, node: &NodeId, generation: Generation) {
         self.departed.retain(|_, (_, until)| now < *until);
         self.departed.insert(node.clone(), (generation, now + TERM));

@@ -217,6 +217,10 @@ impl Hub {
                 }
             }
             HubFrame::Messages(subject, at, messages) => {
+                if subject.is_topic() && self.interests.is_from_unlisted(&from, &subject) {
+                    self.directory.heard_unlisted(&from);
+                    self.update_peers(now);
+                }
                 self.interests.receive(now, &from, subject, at, messages);
             }
             HubFrame::Probe(bytes) => effects.push_back(Effect::Send(from, HubFrame::Echo(bytes))),

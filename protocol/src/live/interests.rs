@@ -252,11 +252,18 @@ impl Interests {
         self.deliver(subject, messages);
     }
 
+    /// Returns whether a running subscription would discard the messages of this node.
+    pub(super) fn is_from_unlisted(&self, node: &NodeId, subject: &Subject) -> bool {
+        !self.peers.contains_key(node) && self.has_begun(subject)
+    }
+
+    fn has_begun(&self, subject: &Subject) -> bool {
+        self.subjects.contains_key(subject) && !self.starting.contains_key(subject)
+    }
+
     /// Delivers messages, if the subject has subscribers and they have received their snapshot.
     pub(super) fn deliver(&mut self, subject: Subject, messages: Vec<LivePayload>) {
-        let has_begun =
-            self.subjects.contains_key(&subject) && !self.starting.contains_key(&subject);
-        if has_begun && !messages.is_empty() {
+        if self.has_begun(&subject) && !messages.is_empty() {
             self.updates.push_back((subject, SubjectUpdate::Events(messages)));
         }
     }

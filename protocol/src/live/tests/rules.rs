@@ -177,6 +177,21 @@ fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
 }
 
 #[test]
+fn node_that_outlives_its_lease_loses_no_message_in_silence() {
+    for next in [listed(&[], 1), listed(&["b"], 3)] {
+        let (hub, slow) = (&mut subscribed(), &mut Hub::new(0));
+        pass(pass(step(hub, START, listed(&["b"], 1)), slow), hub);
+        assert_eq!(step(hub, START, listed(&[], 1)), [reset(0)]);
+        let event = Effect::Deliver(topic(), SubjectUpdate::Events(vec![LivePayload::default()]));
+        assert!(pass(step(slow, START, message(topic())), hub).contains(&event));
+
+        // The node crashes before a listing has shown its new lease.
+        hub.handle_timeout(Instant::ZERO + RENEW_EVERY);
+        assert!(step(hub, RENEW_EVERY, next).contains(&reset(0)));
+    }
+}
+
+#[test]
 fn flooding_tenant_leaves_room_in_the_send_window_for_another_tenant() {
     let hub = &mut Hub::new(0);
     step(hub, START, from_b(HubFrame::Subscribe(vec![topic(), foreign_topic()])));
