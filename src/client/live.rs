@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use meshwork_actors::live::handle::Live;
-use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
+use meshwork_actors::live::hub::{FindPeers, HasRoute, LiveHub, Recipients};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::driver::{Carrier, Driver};
 use meshwork_actors::runtime::fair::{Budget, FairContext, StartFair};
@@ -55,6 +55,11 @@ impl ClientLive {
             let peers = shared.clone();
             Box::pin(async move { peers.known().await.nodes })
         });
+        let shared = peers.clone();
+        let has_route: HasRoute = Box::new(move || {
+            let peers = shared.clone();
+            Box::pin(async move { peers.known().await.status != Err(LiveError::NoRoute) })
+        });
         let (live, commands) = Live::channel(Arc::default());
         let route = ClientRoute::create_fair(Budget::default(), |ctx| {
             let recipients = Recipients {
@@ -66,6 +71,7 @@ impl ClientLive {
                 read: store.read_actors.clone(),
             };
             let hub = LiveHub::new(name.clone(), None, commands, find_peers, recipients)
+                .with_route_check(has_route)
                 .start_fair()
                 .into_addr();
             let route = StoreRoute::of_client(name.clone(), fastrand::u64(..), Clock.now());

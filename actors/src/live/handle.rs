@@ -50,6 +50,8 @@ struct WantedSubjects {
     elsewhere: HashSet<Subject>,
     /// The hashes of the topics that the hub has already recorded as published on.
     used: HashSet<u16>,
+    /// Whether the hub needs the changes of every actor, because its node has just started.
+    all_states: bool,
     is_closing: bool,
 }
 
@@ -107,6 +109,10 @@ impl Live {
         }
     }
 
+    pub(super) fn set_all_states_wanted(&self, is_wanted: bool) {
+        self.wanted_mut().all_states = is_wanted;
+    }
+
     pub(super) fn set_used(&self, topic_hash: u16) {
         self.wanted_mut().used.insert(topic_hash);
     }
@@ -153,13 +159,15 @@ impl Live {
     /// Returns whether no process subscribes to anything.
     pub fn is_idle(&self) -> bool {
         let wanted = self.wanted();
-        wanted.here.is_empty() && wanted.elsewhere.is_empty()
+        wanted.here.is_empty() && wanted.elsewhere.is_empty() && !wanted.all_states
     }
 
-    /// Returns whether any process subscribes to `subject`.
+    /// Returns whether any process may subscribe to `subject`.
     pub fn is_wanted(&self, subject: &Subject) -> bool {
         let wanted = self.wanted();
-        wanted.here.contains_key(subject) || wanted.elsewhere.contains(subject)
+        wanted.here.contains_key(subject)
+            || wanted.elsewhere.contains(subject)
+            || wanted.all_states && matches!(subject, Subject::Actor(..))
     }
 
     fn check(&self, subject: &Subject) -> Result<(), LiveError> {

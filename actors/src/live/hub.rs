@@ -41,6 +41,9 @@ pub const TEST_LEASE: &str = "TestMesh::drain";
 /// Lists the other live nodes.
 pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, SortedMap<NodeId, Generation>>>;
 
+/// Returns whether frames can travel between this process and the nodes.
+pub type HasRoute = Box<dyn Fn() -> LocalBoxFuture<'static, bool>>;
+
 /// The recipients of the hub's messages.
 pub struct Recipients {
     /// `Courier`, or a client's route through the store.
@@ -73,6 +76,9 @@ pub struct LiveHub {
     /// The outgoing frames, batched until the current dispatch ends.
     payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
+    has_route: Option<HasRoute>,
+    /// The value of [`ReliableHub::keeps_states`] that `live` has.
+    keeps_states: bool,
     recipients: Recipients,
 }
 
@@ -98,8 +104,16 @@ impl LiveHub {
             closer: None,
             payloads: SortedMap::new(),
             find_peers,
+            has_route: None,
+            keeps_states: false,
             recipients,
         }
+    }
+
+    /// Keeps a process without a route out of the list of subscribers, so that no node waits for it.
+    #[must_use]
+    pub fn with_route_check(self, has_route: HasRoute) -> Self {
+        Self { has_route: Some(has_route), ..self }
     }
 
     fn deliver(&mut self, subject: &Subject, update: SubjectUpdate) {
@@ -115,9 +129,15 @@ impl LiveHub {
 
     fn list(&self, subscribes: bool) -> impl Future<Output = Option<PeerListing>> + use<> {
         let (name, leases) = (self.name.clone(), self.recipients.leases.clone());
-        let subscribers =
-            self.recipients.subscribers.call(ListSubscribers { name: name.clone(), subscribes });
+        let subscribers = self.recipients.subscribers.clone();
+        let has_route = self.has_route.as_ref().map(|check| check());
         async move {
+            if let Some(has_route) = has_route
+                && !has_route.await
+            {
+                return Some(PeerListing::default());
+            }
+            let subscribers = subscribers.call(ListSubscribers { name: name.clone(), subscribes });
             let log = |error: StoreError| tracing::debug!(%error, "failed to list subscribers and nodes; will retry");
             // This process's entry must be committed before the leases are read.
             let subscribers = subscribers.await.map_err(log).ok()?.into_iter().collect();
@@ -198,6 +218,10 @@ impl Carrier for LiveHub {
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.live.metrics().live_messages_dropped.add(self.driver.machine_mut().take_dropped());
+        let keeps_states = self.driver.machine().keeps_states();
+        if std::mem::replace(&mut self.keeps_states, keeps_states) != keeps_states {
+            self.live.set_all_states_wanted(keeps_states);
+        }
         while let Some((to, payloads)) = self.payloads.pop_first() {
             self.recipients.dispatch.do_send(Dispatch {
                 to,

@@ -1,7 +1,8 @@
 //! Decides which nodes a process registers with, and when it consults the store about that.
 //!
-//! A subscriber of topics enters itself in the store, and then reads the leases. A node takes its
-//! lease, and then reads the subscribers and greets them. So at least one of the two finds the other.
+//! A subscriber of topics or actors enters itself in the store, and then reads the leases. A node
+//! takes its lease, and then reads the subscribers and greets them. So
+//! at least one of the two finds the other.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const RELIST_EVERY: Duration = Duration::from_secs(1);
 pub struct PeerListing {
     /// The nodes that hold a lease.
     pub nodes: SortedMap<NodeId, Generation>,
-    /// The nodes and clients that subscribe to topics.
+    /// The nodes and clients that subscribe to topics or actors.
     pub subscribers: SortedSet<NodeId>,
 }
 
@@ -53,7 +54,7 @@ impl Directory {
         self.is_entered || self.is_listing
     }
 
-    /// Returns whether the store has been consulted since this process began to subscribe to topics.
+    /// Returns whether the store has been consulted since this process entered itself.
     pub(super) fn is_complete(&self) -> bool {
         self.leased.is_some()
     }

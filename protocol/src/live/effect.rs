@@ -37,7 +37,7 @@ pub enum Effect {
     Closed,
     /// List the other nodes that this process believes to be live.
     FindPeers,
-    /// Record in the store whether this process subscribes to topics, and then read a
+    /// Record in the store whether this process subscribes to topics or actors, and then read a
     /// [`PeerListing`](super::directory::PeerListing).
     List(bool),
     /// Read the versions of these actors' states.

@@ -92,6 +92,12 @@ impl Hub {
         std::mem::take(&mut self.remote_subscribers.dropped)
     }
 
+    /// Returns whether this node has just started, and needs the changes of all its actors for the
+    /// watchers that have yet to register.
+    pub fn keeps_states(&self) -> bool {
+        self.remote_subscribers.keeps_states()
+    }
+
     fn needs_peers(&self) -> bool {
         !self.interests.is_empty() || !self.forwards.is_empty()
     }
@@ -162,7 +168,7 @@ impl Hub {
         self.closing =
             Some(Closing::new(now, self.generation, self.clients.keys().cloned().collect()));
         (self.remote_subscribers.is_closing, self.states) = (true, WatchedActors::default());
-        let subscribers = self.remote_subscribers.subscribers_of_topics();
+        let subscribers = self.remote_subscribers.transient_subscribers();
         for node in self.interests.clear() {
             // A subscriber gets its goodbye after the last messages.
             if !subscribers.contains(&node)
@@ -174,11 +180,11 @@ impl Hub {
         self.flush();
     }
 
-    /// Sends a stopping node's final positions to each subscriber of topics that has finished
-    /// registering. Subscribers of other subjects can read the store.
+    /// Sends a stopping node's final positions to each subscriber of transient subjects that has
+    /// finished registering.
     fn flush(&mut self) {
         let Some(closing) = &mut self.closing else { return };
-        for peer in self.remote_subscribers.subscribers_of_topics() {
+        for peer in self.remote_subscribers.transient_subscribers() {
             if !closing.has_flushed(&peer)
                 && self.greeting.as_ref().is_none_or(|it| !it.awaits(&peer))
             {
@@ -289,7 +295,7 @@ impl Hub {
                 self.greeting.is_some() || self.directory.is_active(),
                 &mut self.effects,
             );
-        } else if self.interests.has_topics() {
+        } else if self.interests.has_transient() {
             self.directory.set_entered(now, true, &mut self.effects);
         }
         let is_active = self.needs_peers()
@@ -349,7 +355,7 @@ impl Machine for Hub {
             let is_waiting = self.greeting.is_some()
                 || self.closing.as_ref().is_some_and(Closing::is_flushing)
                 || self.interests.is_waiting(now);
-            self.directory.tick(now, self.interests.has_topics(), is_waiting, &mut self.effects);
+            self.directory.tick(now, self.interests.has_transient(), is_waiting, &mut self.effects);
             self.find_peers();
             self.settle(now);
         }

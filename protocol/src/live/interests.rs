@@ -40,7 +40,7 @@ pub(super) struct Interests {
     peers: SortedMap<NodeId, (Generation, Instant)>,
     /// The nodes that have let a subscription time out, and sent nothing since. Nobody waits for them.
     unresponsive: SortedSet<NodeId>,
-    /// Whether the store has confirmed `peers`. A topic's subscription waits for that.
+    /// Whether the store has confirmed `peers`. Transient subjects wait for that.
     pub(super) knows_all_nodes: bool,
     pub(super) updates: VecDeque<(Subject, SubjectUpdate)>,
 }
@@ -65,13 +65,13 @@ impl Interests {
         self.subjects.is_empty()
     }
 
-    pub(super) fn has_topics(&self) -> bool {
-        self.subjects.keys().next().is_some_and(Subject::is_topic)
+    pub(super) fn has_transient(&self) -> bool {
+        self.subjects.keys().next().is_some_and(Subject::is_transient)
     }
 
-    /// Returns whether a topic's subscription has been waiting for a while.
+    /// Returns whether a transient subject's subscription has been waiting for a while.
     pub(super) fn is_waiting(&self, now: Instant) -> bool {
-        self.starting.iter().any(|(subject, it)| subject.is_topic() && it.since + TICK <= now)
+        self.starting.iter().any(|(subject, it)| subject.is_transient() && it.since + TICK <= now)
     }
 
     /// Drops all subjects, and returns the nodes with which any were registered.
@@ -185,7 +185,8 @@ impl Interests {
     fn begin(&mut self, now: Instant) {
         self.starting.retain(|subject, starting| {
             let Some(awaited) = &starting.awaited else { return true };
-            let is_confirmed = awaited.is_empty() && (self.knows_all_nodes || !subject.is_topic());
+            let is_confirmed =
+                awaited.is_empty() && (self.knows_all_nodes || !subject.is_transient());
             let is_ready = is_confirmed || starting.since + CONFIRM_WAIT <= now;
             if is_ready {
                 self.unresponsive.extend(awaited.iter().cloned());
@@ -238,7 +239,7 @@ impl Interests {
             // belong to an earlier subscription.
             let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
             if awaited.is_some_and(|it| it.remove(node) && it.is_empty())
-                && (self.knows_all_nodes || !subject.is_topic())
+                && (self.knows_all_nodes || !subject.is_transient())
             {
                 self.starting.remove(&subject);
                 self.updates.push_back(reset(&subject, 0));

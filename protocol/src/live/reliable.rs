@@ -46,6 +46,11 @@ impl ReliableHub {
         self.hub.take_dropped()
     }
 
+    /// See [`Hub::keeps_states`].
+    pub fn keeps_states(&self) -> bool {
+        self.hub.keeps_states()
+    }
+
     fn receive(&mut self, now: Instant, from: &NodeId, frame: HubFrame) {
         let mut plain = self.channels.of(now, from).receive(now, frame);
         while let Some(frame) = plain.take().or_else(|| self.channels.of(now, from).next_frame()) {

@@ -17,6 +17,10 @@ use crate::wire::codec;
 /// stream of messages never fills its window.
 const PROBE_BYTES: u64 = WINDOW_BYTES / 16;
 
+/// How many bytes of its actors' changes a new node keeps. Most actors have no watcher, so their
+/// changes must not displace the messages of topics.
+const FIRST_STATES_BYTES: u64 = WINDOW_BYTES / 4;
+
 #[derive(Debug)]
 struct PeerSubscription {
     next: MessagePosition,
@@ -90,12 +94,13 @@ fn weight(subject: &Subject, messages: &[LivePayload]) -> u64 {
     (codec::encoded_len(subject) + messages.iter().map(LivePayload::weight).sum::<usize>()) as u64
 }
 
-/// Everything that a new node has published on topics, for the subscribers that have yet to register.
+/// A new node's events of transient subjects, for the subscribers that have yet to register.
 #[derive(Debug, Default)]
 struct FirstMessages {
-    /// Each topic's messages, and the peers that have registered it.
-    by_topic: SortedMap<Subject, (Vec<LivePayload>, SortedSet<NodeId>)>,
-    bytes: u64,
+    /// Each subject's messages, and the peers that have registered it.
+    by_subject: SortedMap<Subject, (Vec<LivePayload>, SortedSet<NodeId>)>,
+    topic_bytes: u64,
+    state_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -134,23 +139,39 @@ impl RemoteSubscribers {
         self.first_messages = Some(FirstMessages::default());
     }
 
+    pub(super) fn keeps_states(&self) -> bool {
+        self.first_messages.as_ref().is_some_and(|it| it.state_bytes <= FIRST_STATES_BYTES)
+    }
+
     pub(super) fn drop_first_messages(&mut self, effects: &mut Effects) {
         let first = self.first_messages.take().unwrap_or_default();
-        for (topic, _) in first.by_topic.iter().filter(|(_, (messages, _))| !messages.is_empty()) {
-            self.note_published(topic, &[], effects);
+        for (subject, _) in
+            first.by_subject.iter().filter(|(_, (messages, _))| !messages.is_empty())
+        {
+            self.note_published(subject, &[], effects);
         }
     }
 
-    fn note_published(&mut self, topic: &Subject, messages: &[LivePayload], effects: &mut Effects) {
-        let Some(hash) = topic.topic_hash() else { return };
-        if let Some(first) = &mut self.first_messages {
-            first.by_topic.entry(topic.clone()).or_default().0.extend_from_slice(messages);
-            first.bytes += weight(topic, messages);
-            if first.bytes > WINDOW_BYTES {
-                self.drop_first_messages(effects);
-            }
-        } else if self.used.insert(hash) {
-            effects.push_back(Effect::Used(hash));
+    fn note_published(
+        &mut self,
+        subject: &Subject,
+        messages: &[LivePayload],
+        effects: &mut Effects,
+    ) {
+        let Some(first) = &mut self.first_messages else {
+            let hash = subject.topic_hash().filter(|hash| self.used.insert(*hash));
+            return effects.extend(hash.map(Effect::Used));
+        };
+        match subject {
+            Subject::Topic(..) => first.topic_bytes += weight(subject, messages),
+            Subject::Actor(..) => first.state_bytes += weight(subject, messages),
+            Subject::Output(_) => return,
+        }
+        if subject.is_topic() || first.state_bytes <= FIRST_STATES_BYTES {
+            first.by_subject.entry(subject.clone()).or_default().0.extend_from_slice(messages);
+        }
+        if first.topic_bytes > WINDOW_BYTES {
+            self.drop_first_messages(effects);
         }
     }
 
@@ -179,8 +200,8 @@ impl RemoteSubscribers {
             let is_used = subject.topic_hash().is_none_or(|hash| self.used.contains(&hash));
             let mut next =
                 MessagePosition { registration: self.last_registration, count: u64::from(is_used) };
-            if let Some(first) = self.first_messages.as_mut().filter(|_| subject.is_topic()) {
-                let (messages, served) = first.by_topic.entry(subject.clone()).or_default();
+            if let Some(first) = self.first_messages.as_mut().filter(|_| subject.is_transient()) {
+                let (messages, served) = first.by_subject.entry(subject.clone()).or_default();
                 if served.insert(node.clone()) {
                     // These precede the confirmation, so a subscription that is only now starting
                     // skips them.
@@ -188,7 +209,7 @@ impl RemoteSubscribers {
                         self.dropped += peer.send((node, &subject), &mut next, &batch, effects);
                     }
                 } else {
-                    next.count = u64::from(!messages.is_empty());
+                    next.count = u64::from(is_used || !messages.is_empty());
                 }
             }
             let registrations = self.subjects.entry(subject.clone()).or_default();
@@ -209,9 +230,9 @@ impl RemoteSubscribers {
         }
     }
 
-    pub(super) fn subscribers_of_topics(&self) -> SortedSet<NodeId> {
-        let topics = self.subjects.iter().take_while(|(it, _)| it.is_topic());
-        topics.flat_map(|(_, it)| it.keys().cloned()).collect()
+    pub(super) fn transient_subscribers(&self) -> SortedSet<NodeId> {
+        let subjects = self.subjects.iter().take_while(|(it, _)| it.is_transient());
+        subjects.flat_map(|(_, it)| it.keys().cloned()).collect()
     }
 
     pub(super) fn remove_all(&mut self, node: &NodeId, effects: &mut Effects) {

@@ -13,7 +13,7 @@ use crate::store::actors::state::StateKey;
 /// A source of messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Subject {
-    /// A tenant's topic with this name. Topics sort before all other subjects.
+    /// A tenant's topic with this name. [Transient](Self::is_transient) subjects sort first.
     Topic(Tenant, Arc<str>),
     /// The state of a tenant's actor with this address.
     Actor(Tenant, Arc<str>),
@@ -48,6 +48,12 @@ impl Subject {
     /// Returns whether this is a topic. The store has no copy of a topic's messages.
     pub fn is_topic(&self) -> bool {
         matches!(self, Self::Topic(..))
+    }
+
+    /// Returns whether a lost event cannot be read from the store. Starting and stopping nodes
+    /// therefore wait for the subscribers of such a subject.
+    pub fn is_transient(&self) -> bool {
+        !matches!(self, Self::Output(_))
     }
 
     /// Returns a short hash if this is a topic, so that any number of topics fit into a bounded set.

@@ -231,6 +231,7 @@ fn stale_store_read_does_not_overwrite_the_newer_state_of_a_watched_actor() {
     let actor = || Subject::Actor(Tenant::default_tenant(), "a/b".into());
     let state = |version: i64| State { version, record: Some(version.to_string().into()) };
     step(hub, START, Input::Subscribe(actor()));
+    step(hub, START, listed(&[], 1));
     step(hub, START, peers(&[]));
     step(hub, START, Input::Read(vec![state(1)]));
     let at = STATE_POLL_EVERY;
@@ -265,6 +266,30 @@ fn new_node_keeps_its_first_messages_within_bounds_and_otherwise_reports_a_gap()
         let event = Effect::Deliver(topic(), SubjectUpdate::Events(vec![LivePayload::default()]));
         assert_eq!(pass(answer, hub), [if is_kept { event } else { reset(0) }]);
     }
+}
+
+#[test]
+fn watcher_gets_the_changes_of_a_node_that_starts_and_stops_before_it_is_known() {
+    let actor = |key: &str| Subject::Actor(Tenant::default_tenant(), key.into());
+    let (hub, newcomer) = (&mut Hub::new(0), &mut Hub::new(0));
+    assert!(step(hub, START, Input::Subscribe(actor("a/b"))).contains(&Effect::List(true)));
+    step(hub, START, listed(&[], 1));
+    step(hub, START, Input::Read(vec![State { version: 1, record: Some("1".into()) }]));
+
+    step(newcomer, START, Input::Open(Generation(1)));
+    let change = ActorStateChange { from: 1, to: State { version: 2, record: Some("2".into()) } };
+    step(newcomer, START, Input::Publish(actor("a/b"), vec![LivePayload(codec::encode(&change))]));
+    assert!(newcomer.keeps_states());
+    let flood = vec![LivePayload(vec![0; MESSAGE_BYTES_MAX]); 20];
+    step(newcomer, START, Input::Publish(actor("a/unwatched"), flood));
+    assert!(!newcomer.keeps_states());
+    assert_eq!(step(newcomer, START, Input::Close), []);
+
+    let hello = step(newcomer, START, listed(&["b"], 1));
+    let effects = pass(pass(pass(hello, hub), newcomer), hub);
+    let event = SubjectUpdate::Events(vec![LivePayload(b"2".to_vec())]);
+    assert!(effects.contains(&Effect::Deliver(actor("a/b"), event)));
+    assert_eq!(pass(effects, newcomer), [Effect::Closed]);
 }
 
 /// A bare `Hub` ignores numbered frames, as that of the previous release does.

@@ -278,7 +278,8 @@ impl World {
 
     fn publish(&mut self, me: usize, subject: Subject, bytes: Vec<u8>) {
         let node = &self.nodes[me];
-        let is_first = subject.topic_hash().is_some_and(|it| !node.used.contains(&it));
+        let is_first =
+            subject.topic_hash().map_or(node.hub.keeps_states(), |it| !node.used.contains(&it));
         if is_first || node.wanted.contains(&subject) || node.backlogs.contains_key(&subject) {
             self.input(me, Input::Publish(subject, vec![LivePayload(bytes)]));
         }

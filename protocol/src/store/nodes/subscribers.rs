@@ -1,4 +1,4 @@
-//! The list of the processes that subscribe to topics, through which a new node finds them.
+//! The list of the processes that subscribe to topics or actors, through which a new node finds them.
 
 use crate::id::NodeId;
 use crate::store::request::Request;
@@ -11,7 +11,7 @@ pub const SUBSCRIBER_KEPT_MS: u64 = 30_000;
 pub struct ListSubscribers {
     /// The node or client.
     pub name: NodeId,
-    /// Whether it subscribes to any topic.
+    /// Whether it subscribes to any topic or actor.
     pub subscribes: bool,
 }
 

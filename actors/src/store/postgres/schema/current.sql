@@ -673,7 +673,8 @@ CREATE TABLE meshwork.parcels (
 CREATE INDEX parcels_by_receiver ON meshwork.parcels (receiver, written_by);
 CREATE INDEX parcels_by_age ON meshwork.parcels (at_ms);
 
--- The nodes and clients that subscribe to topics. A row is deleted when its process withdraws it or stops renewing it.
+-- The nodes and clients that subscribe to topics or actors. A row is deleted when its process withdraws it or stops
+-- renewing it.
 CREATE TABLE meshwork.subscribers (
     name text COLLATE "C" PRIMARY KEY,
     at_ms bigint NOT NULL

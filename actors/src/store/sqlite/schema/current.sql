@@ -616,7 +616,8 @@ CREATE TABLE meshwork_parcels (
     payload BLOB NOT NULL
 ) STRICT;
 
--- The nodes and clients that subscribe to topics. A row is deleted when its process withdraws it or stops renewing it.
+-- The nodes and clients that subscribe to topics or actors. A row is deleted when its process withdraws it or stops
+-- renewing it.
 CREATE TABLE meshwork_subscribers (
     name TEXT PRIMARY KEY,
     at_ms INTEGER NOT NULL
