@@ -80,9 +80,11 @@ impl Node {
         // This path stays valid if a build replaces the program during the run.
         let mut command = Command::new("/proc/self/exe");
         if setup.has_pid_namespace {
-            command = Command::new("unshare");
-            command.args(["--pid", "--mount-proc", "--kill-child"]);
-            command.arg(std::env::current_exe().expect("the program has a path"));
+            // The namespace has its own /proc, so the program is passed as an open file.
+            let script =
+                r#"exec unshare --pid --mount-proc --kill-child /proc/self/fd/3 "$@" 3<"$0""#;
+            command = Command::new("sh");
+            command.args(["-c", script, &format!("/proc/{}/exe", std::process::id())]);
         }
         command.current_dir(&setup.folder);
         command.arg("node").arg(serde_json::to_string(&setup).expect("JSON"));
