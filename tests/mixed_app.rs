@@ -1,7 +1,10 @@
 //! A node with flows, actors and timers, for tests/mixed-versions. It compiles against this release and the previous one.
 //!
 //! Usage: `mixed_app NAME URL [SEED]`. The node appends its effects to the file `effects`. Create
-//! the file `quiet` to stop its calls and timers, or `NAME.stop` to shut it down.
+//! the file `quiet` to stop its calls and timers, or `NAME.stop` to shut it down. If the file
+//! `converted` exists when a node of this release starts, its orders are declared flows.
+//!
+//! For the previous release, tests/release removes the parts that are marked below.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -92,19 +95,43 @@ async fn order(Order(number): Order, cx: JobContext) -> Result<(), JobError> {
     cx.step("ship", record(format!("shipped {number}\nreplied {key} {count} {label}"))).await
 }
 
+// Only in this release:
+async fn converted_order(Order(number): Order, cx: FlowContext) -> Result<(), JobError> {
+    cx.compensate("refund", Enqueue::new(&Note(format!("refunded {number}")))).await?;
+    cx.step("pay", async move |_| record(format!("paid {number}")).await).await?;
+    let (key, label) = (number % COUNTERS, format!("order-{number}"));
+    let child = cx.start_child("count", Counter::message(key.to_string(), &Count(label))).await?;
+    let Some(Approved(true)) = cx.receive("approval", Duration::from_secs(3_600)).await? else {
+        return Err(JobError::permanent("not approved"));
+    };
+    cx.sleep("packing", Duration::from_millis(200)).await?;
+    cx.outcome("counted", &child).await?.into_result()?;
+    cx.step("ship", async move |_| record(format!("shipped {number}\ndeclared {number}")).await)
+        .await
+}
+
+// In both releases:
+fn with_orders(node: meshwork::MeshBuilder) -> meshwork::MeshBuilder {
+    // Only in this release:
+    if Path::new("converted").exists() {
+        return node.job(converted_order);
+    }
+    // In both releases:
+    node.job(order)
+}
+
 #[actix::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [name, url, seeds @ ..] = &arguments[..] else {
         return Err("usage: mixed_app NAME URL [SEED]".into());
     };
-    let mesh = Mesh::builder(name)
+    let mesh = with_orders(Mesh::builder(name))
         .bind("127.0.0.1:0")
         .seeds(seeds)
         .store(Store::postgres(url)?)
         .lease_term(Duration::from_secs(6))
         .actor::<Counter, Count>()
-        .job(order)
         .job(|Note(line): Note, cx: JobContext| record(format!("{line} {}", cx.id())))
         .start()
         .await?;

@@ -185,6 +185,8 @@ pub struct Journal {
     unsent: UnsentNotes,
     /// Set for a declared flow, which does not use `inference`.
     declared: Option<Declared>,
+    /// See [`StoredFlow::is_declared`].
+    was_declared: bool,
     inference: Inference,
     stop: Option<FlowStop>,
     /// Whether an awaited event might have happened before this attempt began. The events of later
@@ -222,6 +224,7 @@ impl Journal {
             unseen: SortedSet::new(),
             unsent: UnsentNotes::after(&flow.steps),
             declared: None,
+            was_declared: flow.is_declared,
             inference: Inference::new(&history),
             stop: flow.is_cancelled.then_some(FlowStop::Cancelled),
             has_compensations: flow.has_compensations,
@@ -265,7 +268,7 @@ impl Journal {
         if self.history.is_unreadable {
             return Some("a newer release of meshwork has run this flow; upgrade this node".into());
         }
-        if self.history.is_declared && !self.is_declared() {
+        if self.was_declared && !self.is_declared() {
             return Some(
                 "a handler that takes a FlowContext has run this flow, but this node's handler does \
                  not take one; deploy the converted handler".into(),

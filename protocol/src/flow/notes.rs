@@ -108,8 +108,7 @@ pub(super) enum Note {
     Began(Arc<str>),
     /// The work of a step with a compensation has returned an error, so it needs no compensation.
     Aborted(Arc<str>),
-    /// The flow is declared from this batch on. A release that does not know this note cannot read
-    /// the batch, and leaves the flow to other nodes.
+    /// The flow is declared from this batch on. Earlier batches are from before its conversion.
     Declared,
     /// The handler has dropped this sleep or wait, which is deleted.
     Withdrawn(Arc<str>),
@@ -273,13 +272,6 @@ impl UnsentNotes {
         self.notes.last_mut().into_iter().for_each(|(_, is_urgent)| *is_urgent = true);
     }
 
-    /// Requires [`Note::Declared`] to be stored before new work starts.
-    pub(super) fn declare(&mut self) {
-        if std::mem::take(&mut self.owes_declaration) {
-            self.notes.insert(0, (Note::Declared, true));
-        }
-    }
-
     /// Adds a time to the last note, if that is a failure.
     pub(super) fn time_failure(&mut self, time: WorkTime) {
         if let Some((Note::Failed { work, .. }, _)) = self.notes.last_mut() {
@@ -300,7 +292,9 @@ impl UnsentNotes {
 
     /// Returns the request that stores all notes as the next batch.
     pub(super) fn take(&mut self, claim: Claim) -> SaveStep {
-        self.declare();
+        if std::mem::take(&mut self.owes_declaration) {
+            self.notes.insert(0, (Note::Declared, true));
+        }
         let notes: Vec<Note> = self.notes.drain(..).map(|(note, _)| note).collect();
         let json = serde_json::to_string(&notes).expect("notes are strings and numbers");
         let name = format!("{PREFIX}{}", self.batches);

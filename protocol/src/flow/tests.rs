@@ -188,9 +188,8 @@ fn nested_steps_keep_replay_order_after_a_later_sibling_is_replayed() {
     assert!(it.branches.is_parked("second"));
 }
 
-/// A release without declared flows cannot parse the note `declared`, and leaves the flow alone.
 #[test]
-fn declaration_is_stored_before_the_first_backoff_and_costs_a_plain_flow_no_write() {
+fn results_and_backoffs_of_a_declared_flow_need_no_notes() {
     let it = &mut journal(Vec::new());
     it.declare();
     begin(it, "pay").unwrap();
@@ -212,14 +211,14 @@ fn declaration_is_stored_before_the_first_backoff_and_costs_a_plain_flow_no_writ
             AfterTry::Fail(failure) => panic!("{failure:?}"),
         }
     });
-    let batch = notes(it).unwrap();
-    assert_eq!(batch.result.as_deref(), Some(r#"["declared",{"passed":"pay"}]"#));
+    assert_eq!(notes(it), None);
     assert_eq!((&*second.name, second.forgets), ("\u{1}backoff 1 ship", vec![first.name]));
     let state = r#"{"step":"ship","serial":1,"run":1,"failures":2,"error":"the step `ship` failed (attempt 2 of 3): declined"}"#;
     assert_eq!(second.value.result(), Some(state));
 
-    let steps = vec![batch, StepRecord::new(second.name, 1, 0, Some(state.into()), Some(5))];
-    let resumed = &mut journal(steps.clone());
+    let steps = vec![StepRecord::new(second.name, 1, 0, Some(state.into()), Some(5))];
+    let stored = StoredFlow { steps: steps.clone(), is_declared: true, ..StoredFlow::default() };
+    let resumed = &mut Journal::new(stored, 0);
     assert!(resumed.is_too_new(0).is_some());
     resumed.declare();
     assert_eq!((resumed.is_too_new(0), resumed.try_number("ship")), (None, 3));

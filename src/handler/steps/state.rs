@@ -82,7 +82,8 @@ pub(super) async fn read_events(cx: &JobContext, question: EventTimesQuery) {
 }
 
 /// Prepares a write that the attempt completes even if the handler drops its step.
-pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> StepWrite {
+pub(super) fn write(cx: &JobContext, flow: &mut FlowState, mut step: SaveStep) -> StepWrite {
+    step.declares = flow.journal.is_declared();
     let store = cx.0.extensions.get::<StepStore>().expect("the first step has checked it");
     let (job, node) = (cx.0.job.clone(), cx.0.extensions.get::<NodeFlows>());
     let write = async move {

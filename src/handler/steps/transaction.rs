@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::running::{ActiveStep, reach, refusal};
 use super::scope::StepScope;
-use super::state::is_under_test;
+use super::state::{is_declared, is_under_test};
 use super::store::{StepStore, call_with_retries};
 use crate::handler::transaction::PgTransaction;
 use crate::handler::{JobContext, JobError};
@@ -111,7 +111,8 @@ impl JobContext {
             }
         };
         let ((json, value), transaction) = running.run(transact).await?;
-        if let Err(CommitError { message, is_refusal }) = transaction.commit_step(name, &json).await
+        if let Err(CommitError { message, is_refusal }) =
+            transaction.commit_step(name, &json, is_declared(self)).await
         {
             let error = format!("{STEP_COMMIT_FAILED}`{name}`: {message}");
             if is_refusal {
@@ -266,7 +267,8 @@ impl StepRecorder<'_> {
     {
         let (json, value) = self.running.encode(result).map_err(|e| refusal(self.running.cx, e))?;
         self.has_statement.store(true, Ordering::Relaxed);
-        let parameter = step_parameter(self.running.cx.0.job.claim(), self.running.name, &json);
+        let ActiveStep { cx, name, .. } = *self.running;
+        let parameter = step_parameter(cx.0.job.claim(), name, &json, is_declared(cx));
         Ok(StepStatement { sql: self.sql.into(), parameter, json, value })
     }
 }

@@ -70,7 +70,7 @@ async fn appending_job_output_survives_lost_replies_and_does_not_wait_for_a_row_
 async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String> {
     client.batch_execute("ROLLBACK; BEGIN").await.unwrap();
     client.execute(EFFECT, &[&effect]).await.unwrap();
-    let step = step_parameter(claim, "debit", r#""\u0000""#);
+    let step = step_parameter(claim, "debit", r#""\u0000""#, true);
     let recorded = client.execute("SELECT meshwork.record_step($1::text)", &[&step]).await;
     recorded.map(drop).map_err(|error| error.as_db_error().unwrap().message().into())
 }

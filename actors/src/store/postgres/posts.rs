@@ -62,6 +62,7 @@ struct StepRow<'a> {
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
+    declares: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -121,6 +122,7 @@ impl From<PendingRequest<SaveStep>> for Post {
             child_kind: tie,
             renews_attempts,
             version,
+            declares,
             forgets,
             withdraws,
             ran_ms,
@@ -142,6 +144,7 @@ impl From<PendingRequest<SaveStep>> for Post {
             room,
             renews_attempts: *renews_attempts,
             version: *version,
+            declares: *declares,
             forgets: forgets.iter().map(|name| &**name).collect(),
             withdraws: withdraws.iter().map(|name| &**name).collect(),
             tie,
@@ -176,31 +179,44 @@ impl From<PendingRequest<ReadSteps>> for Post {
     }
 }
 
+fn flow_query(ResumeFlow { job, known }: &ResumeFlow) -> String {
+    let (run, since) = known.map(|(run, token)| (run, number(token.0))).unzip();
+    serde_json::json!({ "flow": job, "run": run, "since": since, "knows_declared": true })
+        .to_string()
+}
+
 /// The result of `meshwork.read_flow`.
-type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String>, bool);
+type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String>, bool, bool);
 
 fn changes(row: Option<FlowRow>) -> FlowChanges {
     let Some(row) = row else { return FlowChanges::default() };
     let (run, fresh_run, version, has_compensations, is_cancelled, steps, ..) = row;
-    let (.., is_partial, now_ms, quiet, has_output) = row;
+    let (.., is_partial, now_ms, quiet, has_output, is_declared) = row;
     let steps = records(steps);
-    let flow =
-        StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, has_output, steps };
+    let flow = StoredFlow {
+        run,
+        fresh_run,
+        version,
+        is_declared,
+        has_compensations,
+        is_cancelled,
+        has_output,
+        steps,
+    };
     FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
 }
 
 impl From<PendingRequest<ReadFlow>> for Post {
     fn from(asked: PendingRequest<ReadFlow>) -> Self {
-        let json = serde_json::json!({ "flow": asked.request.job }).to_string();
+        let json = flow_query(&ResumeFlow { job: asked.request.job, known: None });
         Self { response_units: STEPS_UNITS, ..Self::new(json, asked, |row| changes(row).flow) }
     }
 }
 
 impl From<PendingRequest<ResumeFlow>> for Post {
     fn from(asked: PendingRequest<ResumeFlow>) -> Self {
-        let (run, since) = asked.request.known.map(|(run, token)| (run, number(token.0))).unzip();
-        let json = serde_json::json!({ "flow": asked.request.job, "run": run, "since": since });
-        Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, changes) }
+        let json = flow_query(&asked.request);
+        Self { response_units: STEPS_UNITS, ..Self::new(json, asked, changes) }
     }
 }
 

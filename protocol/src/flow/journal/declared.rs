@@ -28,14 +28,6 @@ impl Journal {
         self.declared.is_some()
     }
 
-    /// Ensures that only the handler of a declared flow gets to read the next step.
-    ///
-    /// Every batch of notes ensures that too. Results and sleeps alone mean the same to every
-    /// handler, so a flow that has nothing else saves the write.
-    pub fn store_declaration(&mut self) {
-        self.unsent.declare();
-    }
-
     /// Notes that the handler asks for a step, which is [entered](Self::enter) later or never.
     ///
     /// # Errors

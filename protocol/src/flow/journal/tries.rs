@@ -86,7 +86,6 @@ impl Journal {
         let request = state.request(claim, delay);
         let stored = StoredBackoff { state, left: Duration::ZERO, position: 0, is_current: true };
         self.history.backoffs.insert(name.into(), stored);
-        self.store_declaration();
         AfterTry::BackOff(request.into(), delay)
     }
 

@@ -12,7 +12,6 @@ use super::step::Step;
 use super::step_context::StepContext;
 use crate::handler::JobError;
 use crate::handler::steps::family::{Child, Children};
-use crate::handler::steps::state::flow;
 use crate::handler::steps::waits::FirstOf;
 use crate::outcome::Outcome;
 
@@ -42,8 +41,6 @@ impl FlowContext {
         name: impl AsRef<str>,
         message: Enqueue<J>,
     ) -> Result<J::Output, JobError> {
-        // An unconverted handler would take the first step for the reply.
-        flow(&self.0).journal.store_declaration();
         let sent = self.start_child(&name, message).await?;
         let reply = FirstOf::new().outcome(&sent, Outcome::into_result);
         self.wait(&format!("{} (reply)", name.as_ref()), Role::Reply, reply)

@@ -187,6 +187,8 @@ CREATE TABLE meshwork.job_states (
     run integer,
     fresh_run integer,
     version bigint,
+    -- Whether a handler that takes a `FlowContext` has stored a step. It is true or null.
+    is_declared boolean,
     -- Whether the job may have a step with `is_quiet`.
     has_quiet_waits boolean,
     -- Whether the mailbox was at least half full when `check_signal` last counted it.

@@ -28,7 +28,7 @@ const FLOW: &str = sql!("
         cancelled AND state = " RUNNING ", EXISTS (
             SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes
             WHERE job = s.seq AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL
-        ), has_output IS NOT NULL
+        ), has_output IS NOT NULL, is_declared IS NOT NULL
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
@@ -94,6 +94,7 @@ pub(super) fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<FlowColum
                 is_cancelled: row.get(8)?,
                 has_compensations: row.get(9)?,
                 has_output: row.get(10)?,
+                is_declared: row.get(11)?,
                 steps: Vec::new(),
             },
         })

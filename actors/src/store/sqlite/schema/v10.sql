@@ -11,3 +11,4 @@ CREATE TABLE meshwork_subscribers (
 ALTER TABLE job_states ADD COLUMN deferred_key TEXT;
 ALTER TABLE meshwork_mail ADD COLUMN successor TEXT;
 CREATE INDEX meshwork_successors ON meshwork_mail (job) WHERE successor IS NOT NULL AND is_read = 0;
+ALTER TABLE job_states ADD COLUMN is_declared INTEGER;

@@ -147,7 +147,8 @@ impl FlowAttempt {
         until(|| self.requests.borrow().iter().all(|it| it.reply.is_some()).then_some(())).await;
     }
 
-    pub(super) fn write(&self, step: SaveStep) -> usize {
+    pub(super) fn write(&self, mut step: SaveStep) -> usize {
+        step.declares = self.journal().is_declared();
         self.send(|nth| SimStoreCall::Step(self.serial, nth, step))
     }
 

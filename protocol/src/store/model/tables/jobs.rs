@@ -78,10 +78,11 @@ pub(crate) struct TableRow {
     pub(crate) progress: Option<Progress>,
     /// The errors of the job's most recent attempts.
     pub(crate) errors: Vec<(AttemptError, AttemptColumns)>,
-    /// See [`StoredFlow`](crate::store::flows::runs::StoredFlow) for `run`, `fresh_run` and `version`.
+    /// See [`StoredFlow`](crate::store::flows::runs::StoredFlow) for this field and the next three.
     pub(crate) run: u32,
     pub(crate) fresh_run: u32,
     pub(crate) version: u32,
+    pub(crate) is_declared: bool,
     /// Whether an ancestor has been compensated, or was rewound to before it started this job. The
     /// job can then never be retried.
     pub(crate) is_undone: bool,

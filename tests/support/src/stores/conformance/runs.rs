@@ -329,3 +329,26 @@ pub(super) async fn running_a_flow_early_ends_its_current_sleep_despite_an_earli
         assert_eq!(left, [0, 0, 3_000], "job {n}");
     }
 }
+
+pub(super) async fn every_kind_of_step_can_mark_its_flow_as_declared_for_all_runs(t: Subject) {
+    let a = begin(&t, (1..=5).map(spec)).await;
+    for first in [
+        step(claim(1, 1), "result"),
+        SaveStep::new(claim(2, 1), "sleep", StepValue::SleepMs(1)),
+        SaveStep::new(claim(3, 1), "wait", wait(&["signal a"], None, 9)),
+        SaveStep {
+            jobs: vec![claimed(9, &a)],
+            owner: Some(a.clone()),
+            ..step(claim(4, 1), "child")
+        },
+        SaveStep { version: Some(1), ..step(claim(5, 1), "version") },
+    ] {
+        let claim = first.claim;
+        let read = async || ask(&t.store, ReadFlow { job: claim.job }).await.unwrap();
+        ask(&t.store, step(claim, "unconverted")).await.unwrap();
+        assert!(!read().await.is_declared);
+        ask(&t.store, SaveStep { declares: true, ..first }).await.unwrap();
+        assert_eq!(next_run(&t, claim, 1).await, Continued::Done);
+        assert!(read().await.is_declared, "{claim:?}");
+    }
+}

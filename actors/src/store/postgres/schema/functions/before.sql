@@ -41,7 +41,7 @@ DO $$ BEGIN
             meshwork.post_turns(bigint, integer, text);
     END IF;
     IF (SELECT version FROM meshwork.store) >= 4 THEN
-        DROP FUNCTION IF EXISTS meshwork.has_older_nodes(), meshwork.needs_4(text, bigint),
+        DROP FUNCTION IF EXISTS meshwork.has_older_nodes(), meshwork.needs_4(text, bigint), meshwork.mark_flow(uuid, boolean, boolean),
             meshwork.nudge_node(integer, integer, boolean, smallint, bigint);
     END IF;
     -- The other functions of earlier versions that are gone, or whose signature has changed.

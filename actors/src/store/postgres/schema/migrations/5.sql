@@ -40,3 +40,4 @@ CREATE TABLE meshwork.subscribers (
 );
 ALTER TABLE meshwork.job_states ADD COLUMN deferred_key text COLLATE "C";
 ALTER TABLE meshwork.mail ADD COLUMN successor text;
+ALTER TABLE meshwork.job_states ADD COLUMN is_declared boolean;

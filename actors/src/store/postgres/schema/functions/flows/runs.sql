@@ -2,16 +2,21 @@
 
 -- Returns the fields of `FlowChanges` as an array. A token below the floor is from an earlier epoch, whose last steps may
 -- have been lost.
-CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid, known_run bigint, since bigint) RETURNS text
-LANGUAGE plpgsql STABLE AS $$
+--
+-- A node of schema version 4 does not know declared flows. It gets no last element, and a version that no handler has, so
+-- that it leaves such a flow to other nodes.
+CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid, known_run bigint, since bigint, knows_declared boolean)
+RETURNS text LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN coalesce((
-        SELECT json_build_array(
-            coalesce(s.run, 1), coalesce(s.fresh_run, 1), coalesce(s.version, 0), s.awaited AND meshwork.has_compensations(flow, true),
-            s.cancelled AND s.state = {CLAIMED}, meshwork.read_steps(me, flow, NULL, k.token), k.token > 0, me.steady_ms,
-            ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet),
-            s.has_output IS TRUE
-        ) FROM meshwork.job_states s,
+        SELECT '[' || concat_ws(
+            ',', coalesce(s.run, 1), coalesce(s.fresh_run, 1),
+            CASE WHEN s.is_declared AND NOT knows_declared THEN 4294967295 ELSE coalesce(s.version, 0) END,
+            (s.awaited AND meshwork.has_compensations(flow, true))::text, (s.cancelled AND s.state = {CLAIMED})::text,
+            meshwork.read_steps(me, flow, NULL, k.token), (k.token > 0)::text, me.steady_ms,
+            to_json(ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet)),
+            (s.has_output IS TRUE)::text, CASE WHEN knows_declared THEN (s.is_declared IS TRUE)::text END
+        ) || ']' FROM meshwork.job_states s,
             LATERAL (SELECT CASE WHEN coalesce(s.run, 1) = known_run AND since >= me.token_floor THEN since ELSE 0 END AS token) k
         WHERE s.id = flow
     ), 'null');
