@@ -5,6 +5,7 @@ pub mod attempt_log;
 mod callers;
 pub mod deque_owner;
 pub mod detached;
+pub mod failed_tries;
 pub mod hooks;
 pub mod lease_keeper;
 pub mod messages;

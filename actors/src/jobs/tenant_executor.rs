@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use meshwork_protocol::encoding::StepBackoff;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
@@ -33,6 +34,7 @@ use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
 use crate::jobs::attempt::{DropTracker, Polling};
+use crate::jobs::failed_tries::FailedTries;
 use crate::jobs::messages::{
     Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
     Finished, JobEvent, JobEvents, NewHandler, PauseStarts, Reports, Run, SlotsHandle,
@@ -293,7 +295,8 @@ impl Actor for TenantExecutor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let slots = SlotsHandle(ctx.address().recipient().downgrade());
-        self.setup.extensions = self.setup.extensions.with(slots);
+        let tries = FailedTries::new(self.setup.metrics.clone());
+        self.setup.extensions = self.setup.extensions.with(slots).with(tries);
         self.dispatch(ctx);
     }
 
@@ -416,11 +419,15 @@ impl Carrier for TenantExecutor {
             }
             Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
                 let metrics = &self.setup.metrics;
+                // `FailedTries` has already recorded the error that began a step's backoff.
+                let is_backoff =
+                    recorded.is_none() && error.as_deref().is_some_and(StepBackoff::matches);
+                let failed = failed && !is_backoff;
                 records::ended(
                     metrics,
                     &job.spec,
                     recorded.as_ref(),
-                    error.as_deref(),
+                    error.as_deref().filter(|_| !is_backoff),
                     failed,
                     ran,
                 );

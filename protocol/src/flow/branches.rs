@@ -475,11 +475,9 @@ impl Branches {
         self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
 
-    /// Returns the error of a step in a backoff, if the suspended flow should be stored as failed.
-    /// That excludes a flow that awaits mail, which wakes only a snoozed job.
+    /// Returns the error of a step in a backoff, with which the suspended flow is stored as failed.
     pub(super) fn failed_try(&self) -> Option<String> {
-        let error = self.waiting().find_map(|(_, it)| it.failed_try.clone());
-        error.filter(|_| self.waiting().all(|(_, it)| it.sources.is_empty()))
+        self.waiting().find_map(|(_, it)| it.failed_try.clone())
     }
 
     /// Returns the reason for a suspension, and the time until the first sleep or wait ends.

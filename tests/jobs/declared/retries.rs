@@ -6,6 +6,7 @@ use futures_util::TryStreamExt;
 use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
 use meshwork::{JobState, testing};
+use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
 
@@ -47,8 +48,10 @@ async fn signal_wakes_a_flow_without_ending_the_backoff_of_another_branch() {
         Ok(tokio::try_join!(flaky(&cx, "ship", 1), thank)?.0)
     })
     .await;
-    // This reason is not redacted, so it must not quote the step's error.
-    assert_eq!(test.drain().await.snoozed, ["waiting for the signal `paid`"]);
+    assert_eq!(
+        test.drain().await.retried,
+        ["the step `ship` failed (attempt 1 of 3): unavailable"]
+    );
     pay(&test, &flow, 1).await;
     test.drain().await;
     assert_eq!((log.count("ship"), log.count("thank")), (1, 1));
@@ -167,4 +170,30 @@ async fn test_context_makes_one_try_per_run() {
         testing::run(handler, &Flow, &cx).await.unwrap_err().message().ends_with("unavailable")
     );
     assert_eq!(testing::run(handler, &Flow, &cx).await.unwrap(), "preset ship");
+}
+
+#[actix::test]
+async fn each_retry_is_counted_once_whatever_runs_beside_it() {
+    let handler = async |cx: FlowContext, _| {
+        let render = cx.step("render", async |step| {
+            while step.data::<Log>()?.count("counted") == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            Ok(())
+        });
+        let paid = cx.receive::<Paid>("paid", HOUR);
+        let mail = flaky(&cx, "mail", 2).backoff(Duration::ZERO, Duration::ZERO);
+        Ok(tokio::try_join!(flaky(&cx, "ship", 1), mail, render, paid)?.0)
+    };
+    let log = Log::default();
+    let mesh = node(&log, handler).bind("127.0.0.1:0").start().await.unwrap();
+    let flow = mesh.submit(Flow).await.unwrap();
+    eventually("three retries", async || mesh.metrics().jobs_retried == 3).await;
+    log.add("counted");
+    eventually("the flow to be listed as failed", async || {
+        mesh.job_details(flow.id()).await.unwrap().unwrap().summary.state == JobState::Failed
+    })
+    .await;
+    mesh.shutdown(HOUR).await;
+    assert_eq!(mesh.metrics().jobs_retried, 3);
 }

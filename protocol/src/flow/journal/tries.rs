@@ -89,6 +89,11 @@ impl Journal {
         AfterTry::BackOff(request.into(), delay)
     }
 
+    /// Returns the error of the step's latest try, unless that try has snoozed.
+    pub fn failed_try(&self, name: &str) -> Option<String> {
+        self.branches.all.get(name)?.failed_try.clone()
+    }
+
     fn fail_finally(&mut self, name: &str, failure: StepFailure) {
         self.branches.has_advanced = true;
         self.add_last_failure(name, FailedWork::Step);

@@ -259,7 +259,7 @@ impl JobTable {
         if row.spec.terms.debounce.is_some() && (was_running || has_ended) {
             self.bursts.changed.push(seq);
         }
-        let has_stopped = has_ended || (was_running && row.state == JobState::Scheduled);
+        let has_stopped = has_ended || (was_running && row.awaits_mail());
         let has_family = row.parent.is_some() || row.mail.is_used();
         if has_stopped && (has_family || self.unwindings.involves(seq, &row.spec.id)) {
             self.unsettled_mail.insert(seq);

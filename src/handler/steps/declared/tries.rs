@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
+use meshwork_actors::jobs::failed_tries::FailedTries;
 use meshwork_actors::runtime::guard::{Guarded, guarded};
 use meshwork_protocol::encoding::phrases::PANICKED;
 use meshwork_protocol::flow::notes::FailureKind;
@@ -165,21 +166,25 @@ async fn back_off(
     let policy = options.backoff.unwrap_or(defaults.0.retry_policy());
     let rule = RetryRule { max_attempts: options.max_attempts, policy };
     let next = flow(cx).journal.end_try(cx.0.job.claim(), name, rule, failure);
+    let ran_ms = step.ran_ms().unwrap_or(0);
     match next {
         AfterTry::Fail(failure) => {
-            flow(cx).journal.time_failure(now_ms(cx), step.ran_ms().unwrap_or(0));
+            flow(cx).journal.time_failure(now_ms(cx), ran_ms);
             Err(JobError::replayed(failure))
         }
         AfterTry::BackOff(backoff, delay) => {
             tracing::debug!(step = name, attempt, ?delay, %error, "a step will be tried again");
             step.store_notes().await?;
             let write = write(cx, &mut flow(cx), *backoff);
-            let Err(error) = check(cx, write.await) else { return Ok(delay) };
-            step.fault(
-                Fault::Store,
-                format!("failed to store the backoff of the step `{name}`: {error}"),
-            )
-            .await
+            if let Err(error) = check(cx, write.await) {
+                let error = format!("failed to store the backoff of the step `{name}`: {error}");
+                return step.fault(Fault::Store, error).await;
+            }
+            let failed_try = flow(cx).journal.failed_try(name);
+            if let Some((error, tries)) = failed_try.zip(cx.0.extensions.get::<FailedTries>()) {
+                tries.record(&cx.0.job, &error, Duration::from_millis(ran_ms), delay);
+            }
+            Ok(delay)
         }
     }
 }

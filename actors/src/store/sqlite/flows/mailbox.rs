@@ -38,7 +38,8 @@ const MARK_READ: &str = "UPDATE meshwork_mail SET is_read = 1, payload = NULL WH
 pub(crate) const OPEN_WAITS: &str = sql!("
     SELECT w.awaits, w.wake_ms, s.priority
     FROM job_states s CROSS JOIN meshwork_steps w INDEXED BY meshwork_open_waits ON w.job = s.seq
-    WHERE s.seq = ?1 AND s.state = " SCHEDULED " AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL");
+    WHERE s.seq = ?1 AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL
+        AND (s.state = " SCHEDULED " OR s.state = " FAILED " AND s.is_declared AND NOT " {IS_DISTANT("s.due_ms", "?2")} ")");
 const ROUSE: &str = "
     UPDATE meshwork_steps INDEXED BY meshwork_quiet_waits SET is_quiet = NULL, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
     WHERE job = ?1 AND is_quiet AND instr(char(10) || awaits || char(10), char(10) || ?2 || char(10))";
@@ -104,7 +105,7 @@ pub(crate) fn arrived(tx: &Tx<'_>, job: i64, source: &MailSource) -> rusqlite::R
     Ok(())
 }
 
-/// Makes a snoozed job due if one of its waits can be answered. If `only` is set, checks just the
+/// Makes a suspended job due if one of its waits can be answered. If `only` is set, checks just the
 /// waits that list that mailbox source.
 pub(crate) fn wake(tx: &Tx<'_>, job: i64, only: Option<&MailSource>) -> rusqlite::Result<()> {
     let now = (job, number(tx.now.monotonic_ms));

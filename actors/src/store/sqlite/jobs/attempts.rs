@@ -212,19 +212,18 @@ impl Operation for Finish {
                         change(RETRY, &[error, &now_ms, &due(delay)])
                     }
                     Disposition::Snoozed { delay, reason } => {
-                        let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
-                        if let Some((seq, ..)) =
-                            mailbox::find(tx, &Receiver::Job { job: claim.job })?
-                        {
-                            mailbox::wake(tx, seq, None)?;
-                        }
-                        Ok(changed)
+                        change(SNOOZE, &[reason, &now_ms, &due(delay)])
                     }
                     Disposition::GivenUp { delay, error } => {
                         change(GIVE_UP, &[error, &now_ms, &due(delay)])
                     }
-                };
-                Ok(changed? == 1)
+                }?;
+                if disposition.delay().is_some()
+                    && let Some((seq, ..)) = mailbox::find(tx, &Receiver::Job { job: claim.job })?
+                {
+                    mailbox::wake(tx, seq, None)?;
+                }
+                Ok(changed == 1)
             });
         let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
         // Only the jobs that this request changed are settled. Otherwise a repeated request would

@@ -1,5 +1,6 @@
 //! Reads the mailboxes of the in-memory table, and wakes the jobs that wait for their entries.
 
+use crate::encoding::Halted;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::sorted::OrderBy;
@@ -20,6 +21,11 @@ impl TableRow {
     pub(crate) fn answer_to<'a>(&self, wait: &'a StoredStep) -> Option<&'a MailSource> {
         let sources = wait.awaits.iter().map(|it| (it, self.mail.ready_ms(it)));
         first_ready(sources, wait.wakes.map(|due| due.ms))
+    }
+
+    /// Returns `true` if the job is in a state in which mail can wake it.
+    pub(crate) fn awaits_mail(&self) -> bool {
+        self.state == JobState::Scheduled || (self.state == JobState::Failed && self.is_declared)
     }
 
     pub(crate) fn is_undelivered(&self, entry: &MailEntry) -> bool {
@@ -54,14 +60,16 @@ impl JobTable {
         self.wake(now, seq, Some(source));
     }
 
-    /// Makes a snoozed job due if one of its waits can be answered. If `only` is set, checks just
+    /// Makes a suspended job due if one of its waits can be answered. If `only` is set, checks just
     /// the waits that list that mailbox source.
     pub(crate) fn wake(&mut self, now: StoreTime, seq: u64, only: Option<&MailSource>) {
         let row = &self.rows[&seq];
         let is_answered = |wait: &StoredStep| {
             only.is_none_or(|it| wait.awaits.contains(it)) && row.answer_to(wait).is_some()
         };
-        let is_asleep = row.state == JobState::Scheduled && now.until(row.due) > 0;
+        let is_halted =
+            row.state == JobState::Failed && Halted::is_distant(row.due.ms, now.monotonic_ms);
+        let is_asleep = row.awaits_mail() && !is_halted && now.until(row.due) > 0;
         if is_asleep && row.steps.polled(row.token).any(is_answered) {
             self.nudge_for(Some(seq));
             self.change(seq, |row| row.due = now.after(0));

@@ -352,3 +352,21 @@ pub(super) async fn every_kind_of_step_can_mark_its_flow_as_declared_for_all_run
         assert!(read().await.is_declared, "{claim:?}");
     }
 }
+
+pub(super) async fn mail_wakes_a_failed_flow_only_if_it_is_declared_and_not_halted(t: Subject) {
+    let a = begin(&t, (1..=6).map(spec)).await;
+    let kinds = [(true, 1_000_000 * MS), (false, 1_000_000 * MS), (true, Halted::DELAY)];
+    for (n, (declares, delay)) in (1..).zip(kinds.repeat(2)) {
+        let open = SaveStep::new(claim(n, 1), "w", wait(&["signal a"], None, 9));
+        ask(&t.store, SaveStep { declares, ..open }).await.unwrap();
+        if n <= 3 {
+            ask(&t.store, signal(n, "a", 1)).await.unwrap();
+        }
+        finish(&t.store, vec![ended(n, Disposition::GivenUp { delay, error: "503".into() })]).await;
+    }
+    assert_eq!(run(&t, &a).await, [id(1)]);
+    for n in 4..=6 {
+        ask(&t.store, signal(n, "a", 1)).await.unwrap();
+    }
+    assert_eq!(run(&t, &a).await, [id(4)]);
+}

@@ -134,8 +134,8 @@ BEGIN
         WHEN answer.ready IS NULL THEN json_build_object('waiting', deadline_ms - now_ms) ELSE '"too_large"' END;
 END $$;
 
--- Makes a snoozed job due if one of its waits has a ready source. Its row is locked. With `of_source`, only the waits for
--- that source are tested.
+-- Makes a suspended job due if one of its waits has a ready source, unless it is halted. Its row is locked. With
+-- `of_source`, only the waits for that source are tested.
 CREATE OR REPLACE FUNCTION meshwork.wake(of_job uuid, of_token bigint, of_source text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
@@ -151,7 +151,7 @@ BEGIN
             AND of_source = ANY (string_to_array(w.awaits, chr(10))) AND (meshwork.answer_to(of_job, of_source, w.wake_ms, NULL)).ready IS NOT NULL LIMIT 1;
     END IF;
     IF FOUND THEN
-        UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms
+        UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms AND ({IS_HALTED(s, now_ms)}) IS NOT TRUE
         RETURNING meshwork.nudge_node(s.affinity, s.handler, s.priority, 0) INTO is_nudged;
     END IF;
 END $$;
@@ -172,7 +172,7 @@ CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text, caller 
 DECLARE
     it record;
 BEGIN
-    SELECT s.state, s.token, s.owner, s.has_quiet_waits, s.has_steps AND s.awaited AS is_marked,
+    SELECT s.state, s.token, s.owner, s.is_declared, s.has_quiet_waits, s.has_steps AND s.awaited AS is_marked,
         (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner AND s.state = {CLAIMED} AND s.started IS NOT NULL) AS node
     INTO it FROM meshwork.job_states s WHERE s.id = of_job FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
@@ -195,7 +195,7 @@ BEGIN
         WHERE w.awaits IS NOT NULL AND meshwork.wait_key(w) COLLATE "C" = ANY (ARRAY[of_job::text, of_job::text || of_source])
             AND w.is_quiet AND of_source = ANY (string_to_array(w.awaits, chr(10)));
     END IF;
-    IF it.state = {SCHEDULED} THEN
+    IF it.state = {SCHEDULED} OR it.state = {FAILED} AND it.is_declared THEN
         PERFORM meshwork.wake(of_job, it.token, of_source);
     END IF;
     RETURN CASE WHEN it.node IS NULL THEN false WHEN it.owner = caller THEN true
