@@ -537,6 +537,7 @@ impl Journal {
         self.steps.insert(name.into(), JournalEntry::InDoubt);
         self.has_compensations |= matches!(kind, StepKind::Undoable | StepKind::Compensation);
         self.history.unfinished.remove(name);
+        self.history.interrupted.remove(name);
     }
 
     /// Parks a sleep or a wait for at most `length`. If `is_racing` is set, the flow stays in

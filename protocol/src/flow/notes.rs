@@ -145,6 +145,8 @@ pub(super) struct NoteHistory {
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
     pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
+    /// The undoable steps of a declared flow whose latest try has no stored end.
+    pub(super) interrupted: SortedSet<Arc<str>>,
     /// The latest backoff of each step that has had one.
     pub(super) backoffs: SortedMap<Arc<str>, StoredBackoff>,
     /// The failures that have ended a declared flow. They are not replayed, but stay listed until
@@ -185,11 +187,13 @@ impl NoteHistory {
             }
         }
         history.unfinished.retain(|_, positions| !positions.is_empty());
+        history.interrupted.retain(|step| history.unfinished.contains_key(step));
         history
     }
 
-    /// Notes that a later try has replaced the backoff or the reopened failure of a step.
+    /// Notes that a try has ended, which replaces the step's backoff or reopened failure.
     fn supersede(&mut self, step: &str) {
+        self.interrupted.remove(step);
         self.reopened.remove(step);
         self.backoffs.get_mut(step).into_iter().for_each(|it| it.is_current = false);
     }
@@ -226,7 +230,10 @@ impl NoteHistory {
             Note::AttemptFailed => {
                 self.failures.values_mut().flatten().for_each(|it| it.is_stale = true);
             }
-            Note::Began(step) => self.unfinished.entry(step).or_default().push(position),
+            Note::Began(step) => {
+                self.interrupted.extend(self.is_declared.then(|| step.clone()));
+                self.unfinished.entry(step).or_default().push(position);
+            }
             Note::Aborted(step) => _ = self.unfinished.entry(step).or_default().pop(),
         }
     }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use meshwork::prelude::*;
+use meshwork_test_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use super::fixtures::*;
+use crate::waits::shared_store;
 
 const MOMENT: Duration = Duration::from_millis(50);
 
@@ -123,4 +125,39 @@ async fn timer_around_a_step_halts_the_flow_after_the_try_is_stored() {
     assert!(test.drain().await.halted[0].starts_with("the step `card` was dropped by a timer"));
     assert_eq!(retry(&test, &flow).await, "1");
     assert_eq!(log.take(), ["timed out", "card"]);
+}
+
+#[actix::test]
+async fn interrupted_try_of_a_dropped_step_runs_again_and_is_undone() {
+    for (wins, goes_on) in [(true, true), (true, false), (false, true), (false, false)] {
+        let handler = async move |cx: FlowContext, log: Log| {
+            let room = async |step: StepContext| {
+                step.data::<Log>()?.add("asked");
+                until(&step, "restarted").await;
+                Ok(step.data::<Log>()?.add("booked"))
+            };
+            let rival = cx.step("rival", async move |step| {
+                until(&step, "asked").await;
+                if wins { Ok(()) } else { Err(JobError::permanent("sold out")) }
+            });
+            drop(select(rival, cx.step_with_undo("room", room, |_| note("undone"))).await);
+            log.add("dropped");
+            if goes_on {
+                cx.sleep("replay", 4 * MOMENT).await?;
+            }
+            Err(JobError::permanent("withdrawn"))
+        };
+        let (log, store) = (Log::default(), shared_store());
+        for (before, awaited) in [("started", "dropped"), ("restarted", "undone")] {
+            log.add(before);
+            let mesh =
+                node(&log, handler).bind("127.0.0.1:0").store(store.clone()).start().await.unwrap();
+            if before == "started" {
+                mesh.submit(Flow).await.unwrap();
+            }
+            eventually(awaited, async || log.count(awaited) > 0).await;
+            mesh.shutdown(Duration::ZERO).await;
+        }
+        assert_eq!(["asked", "booked", "undone"].map(|it| log.count(it)), [2, 1, 1]);
+    }
 }

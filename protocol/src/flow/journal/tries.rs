@@ -46,6 +46,12 @@ impl Journal {
         (!left.is_zero()).then_some(left)
     }
 
+    /// Returns `true` if a crash has interrupted a try of this undoable step. That try is repeated
+    /// even if the handler drops the step, because only its result can undo its effect.
+    pub fn owes_try(&self, name: &str) -> bool {
+        self.history.interrupted.contains(name) && !self.has_fault()
+    }
+
     /// Handles the error of a try, by the same rules as the error of a job's attempt.
     pub fn end_try(
         &mut self,
@@ -54,6 +60,7 @@ impl Journal {
         rule: RetryRule,
         mut failure: StepFailure,
     ) -> AfterTry {
+        self.history.interrupted.remove(name);
         let (error, after) =
             (std::mem::take(&mut failure.message), failure.delay_ms.map(Duration::from_millis));
         let end = match failure.kind {

@@ -244,11 +244,16 @@ impl<'a> Engine<'a> {
 
     /// Ends a step that the handler no longer awaits, unless it has to finish a try or a write first.
     fn abandon(&mut self, name: Arc<str>, role: Role) {
-        if flow(self.cx).journal.branches.is_working(&name) {
+        let owes_try = flow(self.cx).journal.owes_try(&name);
+        for it in self.queued.extract_if(.., |it| it.name == name).filter(|_| owes_try) {
+            self.tasks.insert(it.name, it.future);
+        }
+        if (owes_try && self.tasks.contains(&name))
+            || flow(self.cx).journal.branches.is_working(&name)
+        {
             self.finishing.entry(name).or_insert(role);
             return;
         }
-        self.queued.retain(|it| it.name != name);
         self.tasks.remove(&name);
         let journal = &mut flow(self.cx).journal;
         if !journal.has_fault() {
@@ -299,7 +304,7 @@ impl<'a> Engine<'a> {
     /// Stores final failures and withdrawals, even if no step begins for a long time.
     ///
     /// This waits for the dropped steps. After a crash in such a try, a stored failure would drop the
-    /// step again before it could store its compensation.
+    /// step again before it could finish.
     fn poll_flush(&mut self, task: &mut Context<'_>) {
         let lasting = flow(self.cx).journal.lasting_notes();
         if self.finishing.is_empty() && std::mem::replace(&mut self.flushed, lasting) < lasting {

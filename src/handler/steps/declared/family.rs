@@ -127,7 +127,8 @@ impl FlowContext {
     ///
     /// Use this if the compensation needs the result. A try that times out or is interrupted has no
     /// result to undo. Unless a later try succeeds, the flow's [steps](crate::Mesh::steps) then show
-    /// that the step began. Recording that costs one more commit.
+    /// that the step began. Recording that costs one more commit. A try that a crash has interrupted
+    /// runs again even if the handler has dropped the step.
     ///
     /// # Examples
     ///

@@ -46,6 +46,10 @@ impl Tasks {
         self.all.is_empty()
     }
 
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.all.contains_key(name)
+    }
+
     pub(super) fn names(&self) -> Vec<Arc<str>> {
         self.all.keys().cloned().collect()
     }
