@@ -39,6 +39,7 @@ mod flows;
 mod ledger;
 mod limits;
 mod node;
+mod sessions;
 mod steps;
 
 use std::sync::Arc;
@@ -216,8 +217,11 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
     let step_callers = (0..STEP_CALLERS).map(|_| enqueue_staged(&front, &is_over));
     let flow_callers = (0..STEP_CALLERS).map(|caller| flows::enqueue(&front, caller, &is_over));
-    let (by_caller, (staged, flows)) =
-        join(join_all(callers), join(join_all(step_callers), join_all(flow_callers))).await;
+    let ((by_caller, said), (staged, flows)) = join(
+        join(join_all(callers), sessions::talk(&front, &is_over, GRACE)),
+        join(join_all(step_callers), join_all(flow_callers)),
+    )
+    .await;
     let (accepted, staged) = (by_caller.concat(), staged.concat());
     let mut nodes = hardship.await.unwrap();
     let of = format!("{}, {part:?}", database.name());
@@ -229,12 +233,14 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     let (flows, until) =
         (settle(&front, &flows.concat(), &mut nodes).await, Instant::now() + GRACE);
     // Compensations run after their flow has finished.
-    while let Some(wrong) = flows::find_wrong(&front, &flows).await {
+    while let Some(wrong) =
+        flows::find_wrong(&front, &flows).await.or(sessions::find_wrong(&front, said).await)
+    {
         assert!(Instant::now() < until, "{wrong}");
         nodes.iter_mut().for_each(Node::keep_alive);
         actix_rt::time::sleep(Duration::from_millis(100)).await;
     }
-    println!("{of}: {} flows", flows.len());
+    println!("{of}: {} flows; {said} messages to sessions", flows.len());
     drop(nodes);
     front.shutdown(Duration::ZERO).await;
     let runs = Runs::read(&database.ledger());

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
 use super::ledger::{Claim, Ledger, RunAction};
-use super::{flows, steps};
+use super::{flows, sessions, steps};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(10);
@@ -62,6 +62,7 @@ impl Setup {
             builder = builder.lease_term(LEASE).protocol_period(period).poll_interval(period);
         }
         let builder = builder.data(Ledger::open(&self.ledger)).slots(self.slots).job(long);
+        let builder = sessions::register(builder);
         let builder = steps::register(flows::register(builder), &self.database, &self.ledger);
         if self.database.starts_with("postgres:") {
             builder.store(Store::postgres(&self.database).expect("an address")).job(count)
