@@ -10,7 +10,7 @@ use meshwork_protocol::flow::notes::{FailureKind, StepFailure};
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::micros;
 
-use super::polling;
+use super::inference::Tag;
 
 /// The maximum number of an error's sources that its message includes.
 const CAUSES_MAX: usize = 16;
@@ -53,16 +53,6 @@ pub struct JobError {
     origin: Tag,
 }
 
-/// Lets a flow recognise the error of a step. Comparisons of errors ignore this tag.
-#[derive(Clone, Copy, Debug, Eq)]
-struct Tag(Origin);
-
-impl PartialEq for Tag {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Again {
     Backoff,
@@ -76,7 +66,7 @@ enum Again {
 
 impl JobError {
     fn new(error: String, again: Again) -> Self {
-        Self { error, again, origin: Tag(polling::origin()) }
+        Self { error, again, origin: Tag::current() }
     }
 
     /// Creates an error that retries the job after its backoff, if the job has attempts left.
@@ -158,7 +148,7 @@ impl JobError {
 
     /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
     pub fn message(&self) -> &str {
-        polling::read(self.origin());
+        self.origin.read();
         &self.error
     }
 
@@ -192,8 +182,7 @@ impl JobError {
     /// Tags the error with the number under which the flow's journal has recorded the failure.
     /// Called just before the handler gets the error.
     pub(super) fn of(self, observed_failure: usize) -> Self {
-        polling::attribute(Some(observed_failure));
-        Self { origin: Tag(Origin::Setback(observed_failure)), ..self }
+        Self { origin: Tag::of(observed_failure), ..self }
     }
 
     pub(super) fn origin(&self) -> Origin {

@@ -11,6 +11,7 @@ pub(crate) mod effects;
 pub(crate) mod enqueuer;
 mod error;
 pub(crate) mod hook;
+mod inference;
 pub(crate) mod late;
 pub(crate) mod middleware;
 pub(crate) mod not_started;

@@ -29,19 +29,8 @@ pub(super) fn origin() -> Origin {
     POLLING.try_with(|it| it.origin.get()).unwrap_or_default()
 }
 
-/// Attributes the errors that the handler creates next to the given observed failure, or to none.
-pub(super) fn attribute(observed_failure: Option<usize>) {
-    let _ = POLLING
-        .try_with(|it| it.origin.set(observed_failure.map_or(Origin::Unknown, Origin::After)));
-}
-
-/// Notes that the handler reads the message of an error, perhaps to quote it in another.
-pub(super) fn read(error: Origin) {
-    if let Origin::Setback(nth) | Origin::After(nth) | Origin::Quoting(nth) = error
-        && origin() != Origin::After(nth)
-    {
-        let _ = POLLING.try_with(|it| it.origin.set(Origin::Quoting(nth)));
-    }
+pub(super) fn set_origin(origin: Origin) {
+    let _ = POLLING.try_with(|it| it.origin.set(origin));
 }
 
 /// Skips polling `future` during a probe. Otherwise `future` would count as awaited outside a step,

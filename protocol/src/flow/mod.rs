@@ -40,6 +40,7 @@ pub use self::error::StepError;
 pub use self::idle::{Idle, REPLAYING, ResidencyPlan};
 pub use self::journal::continuing::CONTINUE_STEP;
 pub use self::journal::inference_state::Origin;
+pub(crate) use self::journal::inference_state::UnrepeatedItems;
 pub use self::journal::tries::{AfterTry, RetryRule};
 pub use self::journal::{
     Blame, Circumstances, DEADLINE_STEP, Fault, FlowStop, Journal, StepKind, StepLookup,

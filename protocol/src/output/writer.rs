@@ -8,13 +8,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry, OutputItem, Reset};
 pub use super::usage::ITEM_OVERHEAD;
 use super::usage::{OutputUsage, item_bytes};
-use crate::flow::Journal;
+use crate::flow::{Journal, UnrepeatedItems};
 use crate::id::JobId;
 use crate::sorted::SortedMap;
 use crate::store::StoreResult;
@@ -63,18 +62,12 @@ pub struct OutputWriter {
     last_run: u32,
     /// For each step, the offset of its first output item that has not been replaced.
     steps: SortedMap<Arc<str>, u64>,
-    /// The offsets and hashes of the stored items from outside steps that this attempt has not yet
-    /// emitted again.
-    unrepeated: VecDeque<(u64, u64)>,
+    unrepeated: UnrepeatedItems,
     unsent: VecDeque<UnsentEntry>,
     /// The chunk in flight. It is resent unchanged until the store confirms it.
     in_flight: Option<OutputChunk>,
     /// The offset and the size up to which the output is stored.
     stored: (u64, u64),
-}
-
-fn digest(value: &RawValue) -> u64 {
-    xxh3_64(value.get().as_bytes())
 }
 
 impl OutputWriter {
@@ -121,10 +114,10 @@ impl OutputWriter {
                 self.steps.entry(step).or_insert(offset);
             }
             OutputEntry::Item(item) => {
-                self.unrepeated.push_back((item.offset, digest(&item.value)));
+                self.unrepeated.push(item.offset, &item.value);
             }
             OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
-            OutputEntry::Reset(reset) => self.unrepeated.retain(|it| it.0 < reset.from),
+            OutputEntry::Reset(reset) => _ = self.unrepeated.remove_from(reset.from),
         }
     }
 
@@ -144,7 +137,7 @@ impl OutputWriter {
         }
         if journal.is_declared() {
             // A converted flow keeps its loose items, although it cannot repeat them.
-            self.unrepeated.clear();
+            self.unrepeated.remove_from(0);
         }
     }
 
@@ -165,9 +158,7 @@ impl OutputWriter {
     }
 
     fn replace_loose(&mut self, from: u64) {
-        let kept = self.unrepeated.partition_point(|it| it.0 < from);
-        if let Some(&(from, _)) = self.unrepeated.get(kept) {
-            self.unrepeated.truncate(kept);
+        if let Some(from) = self.unrepeated.remove_from(from) {
             self.push(OutputEntry::Reset(Reset { offset: self.next, step: None, from }), true);
         }
     }
@@ -177,8 +168,7 @@ impl OutputWriter {
     /// # Errors
     /// Fails, and changes nothing, if the item exceeds a limit.
     pub fn emit(&mut self, step: Option<Arc<str>>, value: Box<RawValue>) -> Result<(), TooLarge> {
-        if step.is_none() && self.unrepeated.front().is_some_and(|it| it.1 == digest(&value)) {
-            self.unrepeated.pop_front();
+        if step.is_none() && self.unrepeated.take_repeat(&value) {
             return Ok(());
         }
         let length = value.get().len();
@@ -186,8 +176,8 @@ impl OutputWriter {
             return Err(TooLarge::Item(length));
         }
         let bytes = item_bytes(step.as_deref(), &value);
-        let replaced = self.unrepeated.front().filter(|_| step.is_none());
-        let freed = replaced.map_or(0, |(offset, _)| self.usage.loose_bytes(*offset));
+        let replaced = self.unrepeated.first_offset().filter(|_| step.is_none());
+        let freed = replaced.map_or(0, |offset| self.usage.loose_bytes(offset));
         if self.usage.bytes - freed + bytes > OUTPUT_BYTES_MAX {
             return Err(TooLarge::Output);
         }

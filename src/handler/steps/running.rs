@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use super::scope::StepScope;
 use super::state::{self, check, flow, now_ms, store_notes, suspension, verdict, write};
 use super::store::{HasEphemeralStore, StepStore};
-use crate::handler::{JobContext, JobError, polling};
+use crate::handler::{JobContext, JobError, inference};
 
 /// An active step of the handler. Dropping it before it is saved frees its name.
 pub(super) struct ActiveStep<'a> {
@@ -126,7 +126,7 @@ pub(crate) fn refusal(cx: &JobContext, error: impl Display) -> JobError {
 impl<'a> ActiveStep<'a> {
     fn enter(cx: &'a JobContext, name: &'a str, kind: StepKind) -> Result<Self, JobError> {
         StepStore::of_job(cx)?;
-        polling::attribute(None);
+        inference::attribute(None);
         verdict(cx).map_or(Ok(()), Err)?;
         let scope = StepScope::current(cx);
         let is_supervised = scope.is_some();
@@ -258,7 +258,7 @@ impl<'a> ActiveStep<'a> {
         &self,
         work: impl Future<Output = Result<T, JobError>>,
     ) -> Result<T, JobError> {
-        polling::attribute(None);
+        inference::attribute(None);
         if let Some(output) = self.cx.0.steps.output.get() {
             output.change(|writer| writer.begin_step(self.name));
         }
@@ -402,7 +402,7 @@ impl<'a> ActiveStep<'a> {
     /// as that of a child, `observed_failure` is its number in the journal.
     pub(super) fn pass(&self, observed_failure: Option<usize>) {
         flow(self.cx).journal.pass(self.name);
-        polling::attribute(observed_failure);
+        inference::attribute(observed_failure);
     }
 
     /// Waits for the rest of a sleep, or until a wait should be polled again. Usually the handler is

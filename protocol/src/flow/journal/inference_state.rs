@@ -11,7 +11,11 @@
 //!   quotes. For a step's failure, the handler must also have formatted that failure just before
 //!   creating the error, because unrelated errors often have the same text.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+use serde_json::value::RawValue;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::flow::notes::NoteHistory;
 use crate::sorted::{SortedMap, SortedSet};
@@ -176,5 +180,32 @@ impl ObservedFailures {
                 ..it
             })
             .collect()
+    }
+}
+
+/// The offsets and hashes of the stored output items from outside steps that an attempt has not yet
+/// emitted again. An equal item is taken for a repeat.
+#[derive(Debug, Default)]
+pub(crate) struct UnrepeatedItems(VecDeque<(u64, u64)>);
+
+impl UnrepeatedItems {
+    pub(crate) fn push(&mut self, offset: u64, value: &RawValue) {
+        self.0.push_back((offset, xxh3_64(value.get().as_bytes())));
+    }
+
+    pub(crate) fn first_offset(&self) -> Option<u64> {
+        self.0.front().map(|it| it.0)
+    }
+
+    /// Removes the first item and returns `true`, if `value` repeats it.
+    pub(crate) fn take_repeat(&mut self, value: &RawValue) -> bool {
+        self.0.front().is_some_and(|it| it.1 == xxh3_64(value.get().as_bytes()))
+            && self.0.pop_front().is_some()
+    }
+
+    /// Removes the items from an offset on, and returns the offset of the first of them.
+    pub(crate) fn remove_from(&mut self, offset: u64) -> Option<u64> {
+        let kept = self.0.partition_point(|it| it.0 < offset);
+        self.0.drain(kept..).next().map(|it| it.0)
     }
 }
