@@ -10,6 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::jobs::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
@@ -99,6 +100,7 @@ async fn stale_step_transaction_neither_commits_nor_blocks_the_next_attempt() {
     let again = write(&next, job.claim(), "again").await.unwrap_err();
     assert!(again.contains("`debit` is already stored"), "{again}");
     assert_eq!(effects(&t.database()), "next");
+    assert!(ask(&t.store, ReadFlow { job: id(1) }).await.unwrap().is_declared);
     let steps = ask(&t.store, ReadSteps::all(id(1))).await.unwrap();
     let results: Vec<_> = steps.iter().map(|step| step.result.as_deref()).collect();
     assert_eq!(results, [Some(r#""\u0000""#)]);
