@@ -64,7 +64,7 @@ impl Account {
                 (!end.results.starts_with(&it.basis.results), "rests on results that changed"),
                 (self.tries[..nth].iter().any(repeats), "is a repeat"),
                 (is_safe && it.is_success.is_none(), "was cut short"),
-                (is_safe && needs_undo && !self.undone.contains(&it.step), "was not undone"),
+                (needs_undo && !self.undone.contains(&it.step), "was not undone"),
             ];
             if let Some((_, fault)) = faults.iter().find(|(applies, _)| *applies) {
                 return Some(format!("{it:?} {fault}; the handler saw {:?}", end.results));
