@@ -128,6 +128,7 @@ impl Recipients {
                     release: w.given("DequeOwner", STORE, &store.release),
                     handlers_of: w.given("DequeOwner", STORE, &store.handlers_of),
                     unserved: w.given("DequeOwner", STORE, &store.unserved),
+                    leases: w.given("DequeOwner", STORE, &store.leases),
                 },
                 run: w.recipient("DequeOwner", &jobs.executor),
                 finished: w.recipient("DequeOwner", &jobs.executor),

@@ -41,6 +41,7 @@ use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
+    add_newcomers,
 };
 use meshwork_protocol::jobs::host_event::HostEvent;
 use meshwork_protocol::jobs::notice::Notice;
@@ -52,7 +53,7 @@ use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::{
-    Inserted, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
+    Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -183,14 +184,23 @@ impl DequeOwner {
         }
     }
 
+    /// Lists the unserved handlers. A finding is checked against the leases, because the member
+    /// table lacks the other nodes for a moment after this node or one of them has started.
     fn read_unserved(
         &self,
-        request: Unserved,
+        mut request: Unserved,
     ) -> LocalBoxFuture<'static, StoreResult<Vec<UnservedHandler>>> {
-        let read = self.recipients.store.unserved.call(request);
-        let run_by_test = self.setup.run_by_test.clone();
+        let store = &self.recipients.store;
+        let (count, leases) = (store.unserved.clone(), store.leases.clone());
+        let (table, run_by_test) = (self.table.clone(), self.setup.run_by_test.clone());
+        let read = count.call(request.clone());
         Box::pin(async move {
             let mut unserved = read.await?;
+            if !unserved.is_empty()
+                && add_newcomers(&mut request.by, &leases.call(Leases).await?, &table.members)
+            {
+                unserved = count.call(request).await?;
+            }
             unserved.retain(|it| !run_by_test.contains(&it.handler));
             Ok(unserved)
         })

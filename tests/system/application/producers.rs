@@ -205,3 +205,19 @@ async fn unserved_handler_is_reported_without_waiting_for_a_poll() {
     }
     assert_eq!(join_all(cases).await.into_iter().flatten().collect::<Vec<_>>(), []);
 }
+
+#[actix::test]
+async fn starting_node_does_not_report_the_handlers_of_a_running_worker_as_unserved() {
+    for db in Database::both().await {
+        let worker = Mesh::on(db.store()).job(async |_: Mail| Ok(())).start().await.unwrap();
+        let later = Enqueue::new(&Mail(Way::Node)).run_after(Duration::from_hours(1));
+        worker.enqueue(later).await.unwrap();
+        for _ in 0..3 {
+            let web = Mesh::on(db.store()).job_elsewhere::<Mail>().start().await.unwrap();
+            assert_eq!(web.unserved().await.unwrap(), []);
+            assert_eq!(web.metrics().handlers_unserved, 0);
+            web.shutdown(Duration::ZERO).await;
+        }
+        worker.shutdown(Duration::ZERO).await;
+    }
+}

@@ -13,8 +13,8 @@ use meshwork_protocol::jobs::executor::CompletionBatch;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
-    ClaimDue, HandlersOf, Insert, NextDue, Release, Retake, SaveStep, StoreError, StoreResult,
-    Unserved,
+    ClaimDue, HandlersOf, Insert, Leases, NextDue, Release, Retake, SaveStep, StoreError,
+    StoreResult, Unserved,
 };
 
 use crate::jobs::messages::{Finished, RequestFailed};
@@ -45,6 +45,8 @@ pub struct StoreRecipients {
     pub handlers_of: StoreRecipient<HandlersOf>,
     /// Lists the handlers that have waiting jobs but that no node runs.
     pub unserved: StoreRecipient<Unserved>,
+    /// Lists the nodes that could run those handlers.
+    pub leases: StoreRecipient<Leases>,
 }
 
 impl StoreRecipients {

@@ -39,4 +39,4 @@ pub use self::insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
 pub use self::lifelines::{Lifelines, lifelines_of};
 pub use self::offers::{InTransit, Settled};
 pub use self::order::{Deque, DequeEntry};
-pub use self::unserved::{ServiceChange, UnservedWatch};
+pub use self::unserved::{ServiceChange, UnservedWatch, add_newcomers};

@@ -15,10 +15,12 @@
 
 use std::time::Duration;
 
+use crate::handlers::HandlersDigest;
 use crate::id::HandlerName;
 use crate::jobs::notice::Notice;
+use crate::member::Member;
 use crate::sorted::SortedMap;
-use crate::store::UnservedHandler;
+use crate::store::{LeaseRow, UnservedHandler};
 use crate::time::Instant;
 
 /// The minimum interval between two store queries for unserved handlers. With a million jobs, the
@@ -48,6 +50,25 @@ pub enum ServiceChange {
     Unserved(HandlerName, u64),
     /// A member runs the handler again, or none of its jobs is waiting any more.
     Served(HandlerName),
+}
+
+/// Adds the handler sets of the nodes that hold a lease but are not among `members` yet. Returns
+/// whether `sets` has grown.
+///
+/// `members` includes tombstones, so the lease of a node that has left or died does not count.
+pub fn add_newcomers(
+    sets: &mut Vec<HandlersDigest>,
+    leases: &[LeaseRow],
+    members: &[Member],
+) -> bool {
+    let before = sets.len();
+    for LeaseRow { owner, handlers, .. } in leases {
+        let is_holder = |it: &Member| it.id == owner.node && it.generation >= owner.generation;
+        if !sets.contains(handlers) && !members.iter().any(is_holder) {
+            sets.push(*handlers);
+        }
+    }
+    sets.len() > before
 }
 
 /// Schedules the queries for unserved handlers, and keeps the last result.
