@@ -49,6 +49,7 @@ async fn negotiated_ciphers() -> Vec<String> {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "many libraries call this builder")]
 async fn node_uses_the_only_provider_of_the_build() {
     assert_eq!(negotiated_ciphers().await, ["TLS_AES_256_GCM_SHA384"]);
     // This would panic if meshwork had enabled a second provider.
