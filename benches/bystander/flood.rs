@@ -79,6 +79,8 @@ fn main() {
     let [_, flood, nodes, store, url] = &std::env::args().collect::<Vec<_>>()[..] else {
         return eprintln!("this program is run by `cargo bench --bench bystander`");
     };
-    let (nodes, store) = (nodes.parse().expect("a number"), store.parse().expect("a store"));
+    let nodes = nodes.parse().expect("a number");
+    let store =
+        if store == url { Store::postgres(url).expect("a URL") } else { Store::sqlite(store) };
     println!("{:?}", actix::System::new().block_on(run(flood.clone(), nodes, &store, url)));
 }

@@ -17,10 +17,14 @@ use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
 /// The name of each workload in `workloads.rs`, and a description of the figure that it prints.
-const WORKLOADS: [(&str, &str); 23] = [
+const WORKLOADS: [(&str, &str); 27] = [
     ("quiet-tenant", "a quiet tenant's job beside a backlog, SQLite, ms"),
     ("sqlite", "no-op jobs per second, SQLite"),
+    ("sqlite-singly", "  enqueued singly by 16 callers"),
+    ("sqlite-tenants", "  of 20 tenants"),
     ("postgres", "no-op jobs per second, PostgreSQL"),
+    ("singly", "  enqueued singly by 16 callers"),
+    ("tenants", "  of 20 tenants"),
     ("serial-key", "  on one serial key"),
     ("serial-keys", "  on 1,000 serial keys"),
     ("unreached-keys", "  under an unreached limit on 1,000 keys"),

@@ -97,6 +97,21 @@ impl Cluster {
         jobs as f64 / began.elapsed().as_secs_f64()
     }
 
+    /// Lets 16 callers enqueue the jobs, each with one job at a time.
+    async fn single_jobs_per_second(&self, jobs: usize) -> f64 {
+        const CALLERS: usize = 16;
+        let caller = async |node: &Mesh| {
+            for _ in 0..jobs / CALLERS {
+                node.enqueue(job(0)).await.expect("there is room");
+            }
+        };
+        sleep(Duration::from_secs(1)).await;
+        let began = Instant::now();
+        futures_util::future::join_all(self.nodes.iter().cycle().take(CALLERS).map(caller)).await;
+        self.finish(jobs).await;
+        jobs as f64 / began.elapsed().as_secs_f64()
+    }
+
     /// Runs 50 ms jobs under a concurrency limit of two, and returns the limit's utilization in
     /// percent.
     async fn use_of_limit(self, target: LimitTarget) -> f64 {
@@ -187,10 +202,15 @@ async fn run(name: &str, url: &str, folder: &std::path::Path) -> f64 {
     let postgres =
         async |nodes| Cluster::start(Store::postgres(url).expect("a URL"), nodes, 8).await;
     let key = |n| format!("customer/{}", n % 1_000);
+    let of_tenant = |n| job(0).tenant(format!("tenant-{}", n % 20));
     match name {
         "quiet-tenant" => sqlite(4).await.quiet_tenant().await,
         "sqlite" => sqlite(64).await.jobs_per_second(50_000, |_| job(0)).await,
         "postgres" => postgres(4).await.jobs_per_second(40_000, |_| job(0)).await,
+        "sqlite-singly" => sqlite(64).await.single_jobs_per_second(8_000).await,
+        "singly" => postgres(4).await.single_jobs_per_second(4_000).await,
+        "sqlite-tenants" => sqlite(64).await.jobs_per_second(50_000, of_tenant).await,
+        "tenants" => postgres(4).await.jobs_per_second(40_000, of_tenant).await,
         "serial-key" => postgres(1).await.jobs_per_second(500, |_| job(0).serial("one")).await,
         "serial-keys" => postgres(4).await.jobs_per_second(40_000, |n| job(0).serial(key(n))).await,
         "unreached-keys" => {

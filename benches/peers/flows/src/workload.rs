@@ -20,8 +20,6 @@ use crate::signals::Message;
 /// The length of the warm-up, in which the nodes open their connections and prepare their
 /// statements.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// The delay before each signal is sent, which gives the handler time to start waiting for it.
-const SIGNAL_PAUSE: Duration = Duration::from_millis(20);
 /// A measurement fails if it exceeds its planned duration by this much.
 const OVERRUN_MAX: Duration = Duration::from_secs(300);
 
@@ -41,6 +39,8 @@ pub(crate) enum Workload {
     Signals,
     /// The time from a signal to the handler, over 500 signals of 4 KB to one flow.
     SignalsLong,
+    /// The same for signals of 20 KB from 8 callers, whose flows have each waited for 700 ms.
+    SignalsCold,
 }
 
 impl Workload {
@@ -49,7 +49,11 @@ impl Workload {
     }
 
     fn callers(self) -> usize {
-        if self.is_rate() { 32 } else { 1 }
+        match self {
+            Self::StepsRate | Self::ChildrenRate => 32,
+            Self::SignalsCold => 8,
+            _ => 1,
+        }
     }
 
     fn flow(self) -> Flow {
@@ -59,15 +63,25 @@ impl Workload {
             Self::Children | Self::ChildrenRate => Flow::Children(5),
             Self::Signals => Flow::Signals(10),
             Self::SignalsLong => Flow::Signals(500),
+            Self::SignalsCold => Flow::Signals(12),
         }
     }
 
     fn padding_bytes(self) -> usize {
-        if self == Self::SignalsLong { 4_096 } else { 0 }
+        match self {
+            Self::SignalsLong => 4_096,
+            Self::SignalsCold => 20_000,
+            _ => 0,
+        }
+    }
+
+    /// Returns the delay before each signal, in which the handler starts waiting for it.
+    fn signal_pause(self) -> Duration {
+        Duration::from_millis(if self == Self::SignalsCold { 700 } else { 20 })
     }
 
     fn warm_up(self) -> Self {
-        if self == Self::SignalsLong { Self::Signals } else { self }
+        if matches!(self, Self::SignalsLong | Self::SignalsCold) { Self::Signals } else { self }
     }
 }
 
@@ -160,11 +174,11 @@ async fn time_flow<E: Engine>(nodes: &[E], turn: usize, workload: Workload) -> R
     let (result, time) = if let Flow::Signals(count) = flow {
         let (handle, mut time) = (node.start(flow).await?, Duration::ZERO);
         for n in 0..count as usize {
-            let message = Message::next(workload.padding_bytes());
-            sleep(SIGNAL_PAUSE).await;
+            let (message, arrival) = Message::new(workload.padding_bytes());
+            sleep(workload.signal_pause()).await;
             let sent = Instant::now();
             nodes[(turn + n) % NODES].signal(&handle, &message).await?;
-            time += message.arrival().await? - sent;
+            time += arrival.await? - sent;
         }
         (node.result(handle).await?, time)
     } else {
