@@ -17,7 +17,8 @@ BEGIN
         SELECT t.oid, t.typarray, t.typname, t.typname || '_before_migration' AS retired FROM (VALUES
             (2, '{backlog, caller, candidate, claim, gating, range, search}'::name[]),
             (3, '{admission, due_level, head, insertion, rival}'),
-            (4, '{opened}')
+            (4, '{opened}'),
+            (5, '{timer_survey}')
         ) v(since, names) JOIN pg_type t ON t.typname = ANY (v.names) AND t.typnamespace = 'meshwork'::regnamespace
         WHERE v.since <= (SELECT version FROM meshwork.store)
     LOOP

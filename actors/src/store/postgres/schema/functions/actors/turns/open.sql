@@ -81,6 +81,20 @@ BEGIN
     RETURN ARRAY(SELECT (pair ->> 0)::uuid FROM json_array_elements(arrivals) pair WHERE (pair ->> 1)::bigint > ago_ms);
 END $$;
 
+-- An actor's timers, newest first, and those that the caller has `claimed`. `due` is the [due_ms, seq] of the first due
+-- timer, and `earlier` has the calls that arrived before it was due.
+CREATE TYPE meshwork.timer_survey AS (ids uuid[], seqs bigint[], claimed uuid[], due bigint[], earlier uuid[]);
+
+CREATE OR REPLACE FUNCTION meshwork.survey_timers(me meshwork.caller, of_tenant text, of_key text, arrivals json, OUT it meshwork.timer_survey)
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT array_agg(t.id), array_agg(t.seq), array_agg(t.id) FILTER (WHERE t.owner = me.node AND NOT t.has_fired),
+        min(ARRAY[t.due_ms, t.seq]) FILTER (WHERE t.due_ms <= me.steady_ms AND NOT t.has_fired)
+    INTO it.ids, it.seqs, it.claimed, it.due
+    FROM (SELECT * FROM meshwork.timers_of(of_tenant, of_key, me.unix_ms, me.steady_ms) ORDER BY seq DESC) t;
+    it.earlier := CASE WHEN it.due IS NOT NULL AND arrivals IS NOT NULL THEN meshwork.arrived_before(arrivals, me.steady_ms - it.due[1]) END;
+END $$;
+
 -- Reads the actors in one snapshot. An actor whose front can be claimed is 'blocked' until that is done, and has the job at
 -- its position in `fronts`. `unsettled` has the first jobs of keys without a front, and `postponed` timers to postpone.
 CREATE OR REPLACE FUNCTION meshwork.survey_actors(
@@ -90,54 +104,53 @@ CREATE OR REPLACE FUNCTION meshwork.survey_actors(
 DECLARE
     turn record;
     it meshwork.opened;
+    timers meshwork.timer_survey;
+    is_followed boolean;
     next_job uuid;
 BEGIN
+    -- Setting up a statement costs more than running it, so this one leaves out what only some actors need.
     FOR turn IN
-        SELECT u.*, a.*, t.*, k.*, f.*
+        SELECT u.*, a.*, (SELECT f FROM meshwork.first_of_key(u.tenant, u.key) f) AS first,
+            EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = u.tenant AND h.serial_key = u.key OFFSET 0) AS has_hold,
+            EXISTS (SELECT FROM meshwork.timers t WHERE t.tenant = u.tenant AND t.key = u.key OFFSET 0) AS has_timers
         FROM json_to_recordset(turns) u(
             tenant text, key text, known bigint, may_claim boolean, most integer, held uuid, token bigint, handler text, queue text, limit_key text,
             arrivals json
         ) LEFT JOIN LATERAL (
             SELECT a.version, CASE WHEN a.version <> u.known THEN a.record END AS record
             FROM meshwork.states a WHERE a.tenant = u.tenant AND a.key = u.key OFFSET 0
-        ) a ON true CROSS JOIN LATERAL (
-            SELECT array_agg(t.id) AS timers, array_agg(t.seq) AS seqs,
-                array_agg(t.id) FILTER (WHERE t.owner = me.node AND NOT t.has_fired) AS claimed,
-                min(ARRAY[t.due_ms, t.seq]) FILTER (WHERE t.due_ms <= me.steady_ms AND NOT t.has_fired) AS timer
-            FROM (SELECT * FROM meshwork.timers_of(u.tenant, u.key, me.unix_ms, me.steady_ms) ORDER BY seq DESC) t
-        ) t CROSS JOIN LATERAL (
-            SELECT (SELECT f FROM meshwork.first_of_key(u.tenant, u.key) f) AS first,
-                CASE WHEN t.timer IS NOT NULL AND u.arrivals IS NOT NULL THEN meshwork.arrived_before(u.arrivals, me.steady_ms - t.timer[1]) END AS earlier,
-                EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = u.tenant AND h.serial_key = u.key OFFSET 0) AS has_hold OFFSET 0
-        ) k LEFT JOIN meshwork.judge_first(
-            me, handlers, queues, k.first, u.held, u.token, CASE WHEN k.first = ANY (k.earlier) THEN NULL ELSE t.timer END, k.has_hold, u.may_claim
-        ) f ON true
+        ) a ON true
     LOOP
+        timers := CASE WHEN turn.has_timers THEN meshwork.survey_timers(me, turn.tenant, turn.key, turn.arrivals) END;
         it := ROW(
-            coalesce(turn.version, 0), turn.record, turn.timers[:{LISTED_TIMERS_MAX}],
-            CASE WHEN turn.has_hold THEN 'blocked' WHEN turn.timer IS NOT NULL THEN 'lone timer' END, me.steady_ms - turn.timer[1], NULL, NULL,
-            turn.timer IS NULL AND NOT turn.has_hold,
+            coalesce(turn.version, 0), turn.record, timers.ids[:{LISTED_TIMERS_MAX}],
+            CASE WHEN turn.has_hold THEN 'blocked' WHEN timers.due IS NOT NULL THEN 'lone timer' END, me.steady_ms - timers.due[1], NULL, NULL,
+            timers.due IS NULL AND NOT turn.has_hold,
             turn.handler IS NOT NULL AND meshwork.is_restricted(me, turn.limit_key, turn.tenant, turn.queue, turn.handler)
         )::meshwork.opened;
         IF turn.first IS NOT NULL THEN
-            it.next := turn.next;
-            IF turn.is_followed AND it.next IN ('held', 'message', 'claimable') THEN
+            SELECT f.next, f.is_followed INTO it.next, is_followed FROM meshwork.judge_first(
+                me, handlers, queues, turn.first, turn.held, turn.token,
+                CASE WHEN turn.first = ANY (timers.earlier) THEN NULL ELSE timers.due END, turn.has_hold, turn.may_claim
+            ) f;
+            IF is_followed AND it.next IN ('held', 'message', 'claimable') THEN
                 SELECT f.jobs, f.are_all AND it.is_complete INTO it.followers, it.is_complete
-                FROM meshwork.followers(me, turn.tenant, turn.key, turn.most, turn.timer, turn.earlier) f;
+                FROM meshwork.followers(me, turn.tenant, turn.key, turn.most, timers.due, timers.earlier) f;
+            END IF;
+            IF it.next = 'claimable' THEN
+                fronts[coalesce(cardinality(actors), 0) + 1] := turn.first;
+                it.next := 'blocked';
+            ELSIF it.next = 'unsettled' THEN
+                unsettled := unsettled || turn.first;
+                it.next := 'blocked';
             END IF;
         END IF;
-        IF it.next = 'claimable' THEN
-            fronts[coalesce(cardinality(actors), 0) + 1] := turn.first;
-            it.next := 'blocked';
-        ELSIF it.next = 'unsettled' THEN
-            unsettled := unsettled || turn.first;
-            it.next := 'blocked';
-        ELSIF it.next IN ('message', 'timer', 'lone timer') THEN
-            next_job := CASE it.next WHEN 'message' THEN turn.first ELSE turn.timers[array_position(turn.seqs, turn.timer[2])] END;
+        IF it.next IN ('message', 'timer', 'lone timer') THEN
+            next_job := CASE it.next WHEN 'message' THEN turn.first ELSE timers.ids[array_position(timers.seqs, timers.due[2])] END;
             recalls := recalls OR it.next = 'message';
             SELECT meshwork.whole(s, j, me.steady_ms) INTO it.job FROM meshwork.job_states s, meshwork.jobs j WHERE s.id = next_job AND j.id = next_job;
         END IF;
-        postponed := postponed || array_remove(turn.claimed, next_job);
+        postponed := postponed || array_remove(timers.claimed, next_job);
         actors := array_append(actors, it);
     END LOOP;
 END $$;
