@@ -270,7 +270,8 @@ impl DequeOwner {
     fn insert(&self, batches: Vec<InsertBatch<EnqueueReplySender>>, me: &Addr<Self>) {
         for mut batch in batches {
             let request = batch.request(self.setup.identity.owner());
-            let (insert, me) = (self.recipients.store.insert.call(request), me.clone());
+            let (insert, me) =
+                (self.recipients.store.insert.call_for(request.tenant(), request), me.clone());
             spawn(async move {
                 let answer = insert.await;
                 me.do_send(InsertAnswered { batch, answer });
@@ -426,8 +427,9 @@ impl Handler<Call<SaveStep>> for DequeOwner {
         let now = self.driver.now();
         let plans = self.driver.machine_mut().plan_children(now, unix_ms(), &mut step);
         self.dispatch(ctx);
+        let tenant = step.jobs.first().map(|child| child.spec.tenant.clone());
         let (save, (caller, saved)) =
-            (self.recipients.store.save_step.call(step), oneshot::channel());
+            (self.recipients.store.save_step.call_for(tenant, step), oneshot::channel());
         answer(ctx, async move {
             let saved = save.await;
             let outcomes = saved.as_ref().ok().and_then(|saved| saved.children(plans.len()));

@@ -319,7 +319,9 @@ impl Carrier for TenantExecutor {
             Effect::RequestFlush => ctx.notify(Answered(vec![Input::Flush])),
             Effect::Start { serials, generation, claims } => {
                 let start = Start { owner: self.owner(generation), claims };
-                let (start, me) = (self.recipients.store.start.call(start), ctx.address());
+                let tenant = self.driver.machine().tenant_of(&serials);
+                let (start, me) =
+                    (self.recipients.store.start.call_for(tenant, start), ctx.address());
                 let previous = self.last_start.take();
                 self.last_start = Some(spawn(async move {
                     let answer = start.await;
@@ -386,8 +388,10 @@ impl Carrier for TenantExecutor {
                 }
             }
             Effect::Finish(completions) => {
+                let tenant = self.driver.machine().tenant_of(&completions.serials);
                 let (receipt, finish) = completions.into_request();
-                let (finish, me) = (self.recipients.store.finish.call(finish), ctx.address());
+                let (finish, me) =
+                    (self.recipients.store.finish.call_for(tenant, finish), ctx.address());
                 spawn(async move {
                     let answer = finish.await;
                     me.do_send(Finished { receipt, answer });

@@ -1,4 +1,4 @@
-//! Stores the output of all attempts on a node, one request at a time, and announces each stored
+//! Stores the output of all attempts on a node, one write at a time, and announces each stored
 //! chunk.
 
 use std::collections::VecDeque;
@@ -10,8 +10,10 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::writer::OutputWriter;
-use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
+use meshwork_protocol::store::fair_queue::sole_tenant;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
+use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_protocol::time;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -182,7 +184,7 @@ async fn write(
         due.extend(std::iter::from_fn(|| queued.try_recv().ok()));
         let (began, request) = (Instant::now(), next_request(&due));
         let is_full = request.chunks.len() < due.len();
-        match store.call(request.clone()).await {
+        match append(&store, &due, &request).await {
             Ok(answers) => settle(&mut due, request, answers, &live),
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
@@ -209,6 +211,30 @@ fn next_request(due: &VecDeque<Queued>) -> AppendOutput {
         }
     }
     AppendOutput { chunks }
+}
+
+/// Sends a write in parts, between which the store can serve other tenants. If there are none, it
+/// commits the parts together.
+async fn append(
+    store: &StoreRecipient<AppendOutput>,
+    due: &VecDeque<Queued>,
+    write: &AppendOutput,
+) -> StoreResult<Vec<Appended>> {
+    let (mut replies, mut first, mut bytes) = (Vec::new(), 0, 0);
+    for (last, (_, chunk, _)) in write.chunks.iter().enumerate() {
+        bytes += chunk.body.len();
+        if bytes >= SHARED_BATCH_UNITS * 1_024 || last + 1 == write.chunks.len() {
+            let outputs = due.range(first..=last).flat_map(|it| &it.0);
+            let part = AppendOutput { chunks: write.chunks[first..=last].to_vec() };
+            replies.push(store.call_for(sole_tenant(outputs.map(|it| &it.tenant)), part));
+            (first, bytes) = (last + 1, 0);
+        }
+    }
+    let mut answers = Vec::new();
+    for reply in replies {
+        answers.extend(reply.await?);
+    }
+    Ok(answers)
 }
 
 fn settle(due: &mut VecDeque<Queued>, request: AppendOutput, answers: Vec<Appended>, live: &Live) {

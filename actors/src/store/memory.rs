@@ -6,6 +6,7 @@
 
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreTime};
@@ -99,7 +100,13 @@ impl<R: Request> Serve<R> for MemoryStore
 where
     JobTable: Apply<R>,
 {
-    fn serve(&mut self, request: R, caller: Option<Caller<R::Response>>, _: &mut Self::Context) {
+    fn serve(
+        &mut self,
+        request: R,
+        _: Option<Tenant>,
+        caller: Option<Caller<R::Response>>,
+        _: &mut Self::Context,
+    ) {
         if self.closed {
             // Dropping the caller reports that the store has stopped.
             return;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use actix::dev::ToEnvelope;
 use actix::prelude::*;
 use futures_util::FutureExt;
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
@@ -61,13 +62,20 @@ use super::reply::{AnyReply, Caller, PendingReply, ReplyFuture, erase};
 #[rtype(result = "()")]
 pub struct AnyCall {
     request: AnyRequest,
+    tenant: Option<Tenant>,
     caller: Option<oneshot::Sender<AnyReply>>,
 }
 
 /// A store that executes requests of type `R`.
 pub(super) trait Serve<R: Request>: Actor {
     /// Executes or queues `request`. The reply goes to `caller`.
-    fn serve(&mut self, request: R, caller: Option<Caller<R::Response>>, ctx: &mut Self::Context);
+    fn serve(
+        &mut self,
+        request: R,
+        tenant: Option<Tenant>,
+        caller: Option<Caller<R::Response>>,
+        ctx: &mut Self::Context,
+    );
 }
 
 /// A request as a message to an actor that stands between the sender and the store. See
@@ -95,7 +103,16 @@ impl<R: StoreRequest> StoreRecipient<R> {
     /// Returns the request's own errors, or [`StoreError::Stopped`] if the store has stopped. In
     /// that case the request may or may not have been executed.
     pub fn call(&self, request: R) -> ReplyFuture<R::Response> {
-        ReplyFuture(self.0.call(request.into_any()), PhantomData)
+        self.call_for(None, request)
+    }
+
+    /// Like [`call`](Self::call), for a request that serves only `tenant`. A SQL store runs it
+    /// after that tenant's earlier requests, but it may overtake all others.
+    ///
+    /// # Errors
+    /// Fails like `call`.
+    pub fn call_for(&self, tenant: Option<Tenant>, request: R) -> ReplyFuture<R::Response> {
+        ReplyFuture(self.0.call(tenant, request.into_any()), PhantomData)
     }
 
     /// Sends `request` and discards the reply.
@@ -118,7 +135,7 @@ impl<R> fmt::Debug for StoreRecipient<R> {
 
 /// The actor behind a [`StoreRecipient`].
 trait Destination: Send + Sync {
-    fn call(&self, request: AnyRequest) -> PendingReply;
+    fn call(&self, tenant: Option<Tenant>, request: AnyRequest) -> PendingReply;
 
     fn tell(&self, request: AnyRequest);
 
@@ -126,9 +143,10 @@ trait Destination: Send + Sync {
 }
 
 impl Destination for Recipient<AnyCall> {
-    fn call(&self, request: AnyRequest) -> PendingReply {
+    fn call(&self, tenant: Option<Tenant>, request: AnyRequest) -> PendingReply {
         let (caller, reply) = oneshot::channel();
-        let Err(SendError::Full(call)) = self.try_send(AnyCall { request, caller: Some(caller) })
+        let Err(SendError::Full(call)) =
+            self.try_send(AnyCall { request, tenant, caller: Some(caller) })
         else {
             return PendingReply::Sent(reply);
         };
@@ -143,7 +161,7 @@ impl Destination for Recipient<AnyCall> {
     }
 
     fn tell(&self, request: AnyRequest) {
-        self.do_send(AnyCall { request, caller: None });
+        self.do_send(AnyCall { request, tenant: None, caller: None });
     }
 
     #[inline(never)]
@@ -153,7 +171,7 @@ impl Destination for Recipient<AnyCall> {
 }
 
 impl<R: StoreRequest> Destination for Recipient<Call<R>> {
-    fn call(&self, request: AnyRequest) -> PendingReply {
+    fn call(&self, _: Option<Tenant>, request: AnyRequest) -> PendingReply {
         let reply = self.send(Call(R::from_any(request)));
         PendingReply::Indirect(Box::pin(async {
             erase(reply.await.unwrap_or(Err(StoreError::Stopped)))
@@ -204,13 +222,13 @@ macro_rules! store_handle {
             where
                 S: Actor $(+ Serve<$request>)*,
             {
-                let Self { request, caller } = self;
+                let Self { request, tenant, caller } = self;
                 if caller.as_ref().is_some_and(oneshot::Sender::is_closed) {
                     return;
                 }
                 match request {
                     $(AnyRequest::$request(request) => {
-                        Serve::<$request>::serve(store, request, Caller::of(caller), ctx);
+                        Serve::<$request>::serve(store, request, tenant, Caller::of(caller), ctx);
                     })*
                 }
             }

@@ -60,6 +60,9 @@ const CLAIMED_MESSAGES_MAX: usize = 128;
 /// small, because a claimed message might have to wait for those limits.
 const CLAIMED_UNDER_LIMITS_MAX: usize = 16;
 
+/// The maximum number of actors in one read, whose response can contain a state for each.
+const OPENED_TURNS_MAX: usize = 128;
+
 /// The number of busy actors at which a node stops claiming messages. At that point, most of them
 /// are waiting because of a limit.
 const BUSY_ACTORS_MAX: usize = 4 * TURNS_MAX;
@@ -514,17 +517,17 @@ impl Host {
             HostRequest::Open(OpenTurns { owner: owner(), accepts: self.accepts.clone(), turns })
         };
         let requests = [
-            self.lookups.take(now).map(|ids| {
+            self.lookups.take(now, TURNS_MAX).map(|ids| {
                 HostRequest::Lookup(Lookup { jobs: ids.into_iter().flatten().collect() })
             }),
-            self.opens.take(now).map(open),
+            self.opens.take(now, OPENED_TURNS_MAX).map(open),
             self.closes
-                .take(now)
+                .take(now, TURNS_MAX)
                 .map(|turns| HostRequest::Close(CloseTurns { owner: owner(), turns })),
             self.starts
-                .take(now)
+                .take(now, TURNS_MAX)
                 .map(|claims| HostRequest::Start(Start { owner: owner(), claims })),
-            self.ends.take(now).map(finish),
+            self.ends.take(now, TURNS_MAX).map(finish),
         ];
         self.effects.extend(requests.into_iter().flatten().map(Effect::Store));
     }

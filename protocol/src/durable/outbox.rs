@@ -2,12 +2,13 @@
 //!
 //! At most one batch is in flight, and the next one takes whatever has queued up meanwhile. On an
 //! idle node a request is therefore sent at once, and on a busy node many requests share a commit.
+//! A [`FairQueue`] decides which tenants' requests those are.
 
 use std::collections::VecDeque;
 
 use crate::jobs::bounds::RECORD_AGAIN;
 use crate::store::actors::state::StateKey;
-use crate::store::bounds::BATCH_UNITS_MAX;
+use crate::store::fair_queue::FairQueue;
 use crate::store::{StoreError, StoreResult};
 use crate::time::Instant;
 
@@ -15,13 +16,14 @@ use crate::time::Instant;
 struct ActorRequest<T> {
     key: StateKey,
     request: T,
-    units: usize,
 }
 
 /// The per-actor requests that wait for the store, at most one for each actor.
 #[derive(Debug)]
 pub(super) struct StoreOutbox<T> {
-    waiting: VecDeque<ActorRequest<T>>,
+    waiting: FairQueue<ActorRequest<T>>,
+    /// The requests of a failed batch, which go before all others.
+    again: VecDeque<ActorRequest<T>>,
     in_flight: Option<Vec<ActorRequest<T>>>,
     sent_at: Instant,
     /// How many of the next requests must be sent one at a time, because the store rejected their
@@ -33,7 +35,8 @@ pub(super) struct StoreOutbox<T> {
 impl<T> Default for StoreOutbox<T> {
     fn default() -> Self {
         Self {
-            waiting: VecDeque::new(),
+            waiting: FairQueue::default(),
+            again: VecDeque::new(),
             in_flight: None,
             sent_at: Instant::ZERO,
             alone: 0,
@@ -43,24 +46,24 @@ impl<T> Default for StoreOutbox<T> {
 }
 
 impl<T: Clone> StoreOutbox<T> {
-    pub(super) fn push(&mut self, key: &StateKey, request: T, units: usize) {
-        self.waiting.push_back(ActorRequest { key: key.clone(), request, units });
+    pub(super) fn push(&mut self, now: Instant, key: &StateKey, request: T, units: usize) {
+        let request = ActorRequest { key: key.clone(), request };
+        self.waiting.push(now, Some(key.tenant.clone()), units, request);
     }
 
-    /// Returns the next batch, if it may be sent now.
-    pub(super) fn take(&mut self, now: Instant) -> Option<Vec<T>> {
+    /// Returns the next batch of at most `len_max` requests, if it may be sent now.
+    pub(super) fn take(&mut self, now: Instant, len_max: usize) -> Option<Vec<T>> {
         self.paused_until.take_if(|until| *until <= now);
-        if self.waiting.is_empty() || self.in_flight.is_some() || self.paused_until.is_some() {
+        let is_empty = self.waiting.is_empty() && self.again.is_empty();
+        if is_empty || self.in_flight.is_some() || self.paused_until.is_some() {
             return None;
         }
-        let mut units = 0;
-        let fitting = self.waiting.iter().take_while(|part| {
-            units += part.units;
-            units <= BATCH_UNITS_MAX && self.alone == 0
-        });
-        let len = fitting.count().max(1);
+        let parts = match self.again.len() {
+            0 => self.waiting.take(now, len_max),
+            len => self.again.drain(..if self.alone > 0 { 1 } else { len }).collect(),
+        };
         (self.alone, self.sent_at) = (self.alone.saturating_sub(1), now);
-        let parts = self.in_flight.insert(self.waiting.drain(..len).collect());
+        let parts = self.in_flight.insert(parts);
         Some(parts.iter().map(|part| part.request.clone()).collect())
     }
 
@@ -80,7 +83,7 @@ impl<T: Clone> StoreOutbox<T> {
                     StoreError::Unusable(_) => self.alone = parts.len(),
                     _ => self.paused_until = Some(now + RECORD_AGAIN),
                 }
-                parts.into_iter().rev().for_each(|part| self.waiting.push_front(part));
+                parts.into_iter().rev().for_each(|part| self.again.push_front(part));
                 return Vec::new();
             }
         };

@@ -6,6 +6,11 @@ use std::time::Duration;
 /// thousandth of the time.
 pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 
+/// How long a tenant counts as active on a node after its last job or request there. For an active
+/// tenant, other tenants leave a slot free and keep their commits small. A longer time would waste
+/// capacity after the tenant has left.
+pub const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
+
 /// The time that a tenant of weight 1 gets per round. A hundred busy tenants are all served within
 /// 10 ms, and the cost of switching stays small compared with the work in a time slice.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);

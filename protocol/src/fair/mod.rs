@@ -1,6 +1,7 @@
 //! Fair sharing of a node between tenants: weights, limits, load shedding and usage accounting.
 
 pub mod bounds;
+mod contention;
 mod gates;
 mod ledger;
 mod options;
@@ -8,6 +9,7 @@ mod overload;
 mod round_robin;
 mod shares;
 
+pub use self::contention::Contention;
 pub use self::gates::{BlockedKinds, ClaimFilter, NodeGates, Reserve};
 pub use self::ledger::{Ledger, Usage};
 pub use self::options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};

@@ -19,7 +19,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::bounds::{BATCH_SERVICE_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
+use super::bounds::{BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 use crate::ewma::ewma;
 use crate::id::{JobId, Tenant};
 use crate::sorted::{SortedMap, SortedSet};
@@ -28,11 +28,6 @@ use crate::time::Instant;
 /// The most slot time that a tenant is charged in advance for one job. The rest is charged while
 /// the job runs, so that one long job does not delay the tenant's next one for long.
 const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
-
-/// How long a tenant counts as active on a node after its last job there. Other tenants' long jobs
-/// leave a slot free for an active tenant, so a longer time would waste capacity after the tenant
-/// has left.
-const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
 /// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);
@@ -309,6 +304,11 @@ impl Shares {
         self.accounts.get(tenant).is_none_or(|it| it.idle_since().is_some() && it.stored.is_none())
     }
 
+    /// Whether the store is likely to hold further jobs of the tenant.
+    pub fn has_stored(&self, tenant: &Tenant) -> bool {
+        self.index.stored.contains(tenant)
+    }
+
     /// Whether another job of the tenant would take a slot that is kept for others.
     pub fn must_leave_room(&self, tenant: &Tenant) -> bool {
         let kept = self.index.needing_room.min(self.slots.div_ceil(KEPT_ONE_IN));
@@ -324,6 +324,12 @@ impl Shares {
     pub fn may_crowd(&self, tenant: &Tenant) -> bool {
         let own = self.accounts.get(tenant);
         self.accounts.len() > usize::from(own.is_some()) && !own.is_some_and(SlotAccount::is_short)
+    }
+
+    /// Returns the number of tenants that likely have further jobs in the store, if several tenants
+    /// are active.
+    pub fn backlogs_if_shared(&self) -> Option<usize> {
+        (self.accounts.len() > 1).then_some(self.index.stored.len())
     }
 
     /// Whether [`may_crowd`](Self::may_crowd) holds for any active tenant.

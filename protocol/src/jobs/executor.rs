@@ -33,6 +33,7 @@ mod effect;
 mod exclusive_runs;
 mod kept;
 mod outbox;
+mod parts;
 mod report;
 mod residents;
 mod shards;
@@ -58,13 +59,14 @@ use super::audit::Audit;
 use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;
 use crate::bounds::LEASE_EXPIRY_DELAY;
-use crate::fair::BlockedKinds;
+use crate::fair::{BlockedKinds, Contention};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
 use crate::nudge::Nudge;
 use crate::peers::Peers;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::fair_queue::sole_tenant;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
 
@@ -156,6 +158,7 @@ pub struct Executor {
     /// and so must not be started early to fill a batch.
     deferred_until: Option<Instant>,
     outbox: PendingWrites,
+    contention: Contention,
     is_flush_requested: bool,
     exclusive_runs: ExclusiveRuns,
     /// The last value of [`ExecutorReport::ExclusiveRun`].
@@ -201,6 +204,7 @@ impl Executor {
             waiting: VecDeque::new(),
             deferred_until: None,
             outbox: PendingWrites::default(),
+            contention: Contention::default(),
             is_flush_requested: false,
             exclusive_runs: ExclusiveRuns::default(),
             is_running_exclusively: false,
@@ -294,6 +298,11 @@ impl Executor {
         }
     }
 
+    /// Returns the tenant of the jobs in a store request, unless they have several.
+    pub fn tenant_of(&self, jobs: &[Serial]) -> Option<Tenant> {
+        sole_tenant(jobs.iter().filter_map(|it| self.jobs.get(it)).map(|it| &it.job.spec.tenant))
+    }
+
     /// Updates an audit: confirms the claims that this executor holds, and records the running
     /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
@@ -356,6 +365,7 @@ impl Executor {
         self.credits.take_again(usize::from(is_bearer && !has_credit));
         let serial = Serial(self.next_serial);
         self.next_serial += 1;
+        self.contention.note(now, &job.spec.tenant);
         self.in_hand += usize::from(is_bearer);
         if !is_last_attempt(&job) {
             self.credits.observe_wait(job.due_for + waited);
@@ -1160,6 +1170,25 @@ impl Executor {
         }
     }
 
+    /// Divides starts or completions into store requests. A tenant that is alone needs only one.
+    fn parts(&self, now: Instant, jobs: Vec<Serial>) -> Vec<Vec<Serial>> {
+        if !self.contention.is_shared(now) {
+            return vec![jobs];
+        }
+        let mut groups = SortedMap::<_, Vec<_>>::new();
+        for serial in jobs {
+            let Some(TrackedJob { job, phase, .. }) = self.jobs.get(&serial) else { continue };
+            let tenant = &job.spec.tenant;
+            let (group, bytes) = match phase {
+                JobPhase::Recording { disposition, .. } => (Some(tenant), disposition.text().len()),
+                // Starts keep the order in which the dispatcher has interleaved their tenants.
+                _ => (None, 0),
+            };
+            groups.entry(group).or_default().push((serial, tenant, 1 + bytes / 1_024));
+        }
+        groups.into_values().flat_map(parts::split).collect()
+    }
+
     fn flush(&mut self, now: Instant) {
         self.grant_credits();
         self.review_outbox(now);
@@ -1172,15 +1201,16 @@ impl Executor {
                 *since = now.min(*since);
             }
         }
-        let mut by_generation = SortedMap::<Generation, (Vec<Serial>, Vec<Claim>)>::new();
+        let mut by_generation = SortedMap::<Generation, Vec<Serial>>::new();
         for serial in starts {
             let Some(held) = self.jobs.get(&serial) else { continue };
-            let (serials, claims) = by_generation.entry(held.generation).or_default();
-            serials.push(serial);
-            claims.push(held.job.claim());
+            by_generation.entry(held.generation).or_default().push(serial);
         }
-        for (generation, (serials, claims)) in by_generation {
-            self.effects.push_back(Effect::Start { serials, generation, claims });
+        for (generation, starts) in by_generation {
+            for serials in self.parts(now, starts) {
+                let claims = serials.iter().map(|serial| self.jobs[serial].job.claim()).collect();
+                self.effects.push_back(Effect::Start { serials, generation, claims });
+            }
         }
         let held = ends.iter().filter_map(|serial| self.jobs.get(serial));
         let unblocking = held.filter(|held| held.unblocks() && !self.closed);
@@ -1188,7 +1218,7 @@ impl Executor {
             let completions = self.completions(ends, true);
             self.report(ExecutorReport::Handover { completions, priority });
         } else {
-            self.finish(ends);
+            self.parts(now, ends).into_iter().for_each(|part| self.finish(part));
         }
     }
 }

@@ -8,8 +8,9 @@
 //! Invariants:
 //!
 //! - Each request is either in exactly one batch or rejected.
-//! - A batch holds at most [`BATCH_UNITS_MAX`] units, plus the request that crosses this limit.
-//! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations are admitted.
+//! - A batch holds the waiting lease operations, and one batch of a [`FairQueue`].
+//! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations and as many
+//!   units of quiet tenants are admitted.
 //! - A flood cannot postpone a commit. Once [`WAITING_UNITS_MAX`] units have arrived since the last
 //!   commit, the next commit runs before more requests are accepted.
 //!
@@ -18,8 +19,10 @@
 
 use std::collections::VecDeque;
 
-use super::bounds::{BATCH_UNITS_MAX, WAITING_UNITS_MAX};
+use super::bounds::WAITING_UNITS_MAX;
 use super::error::StoreError;
+use super::fair_queue::FairQueue;
+use crate::id::Tenant;
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -28,7 +31,7 @@ use crate::time::Instant;
 pub enum Precedence {
     /// Runs before all other requests.
     Lease,
-    /// Runs in order of arrival.
+    /// Runs in the order of the [`FairQueue`].
     Write,
     /// Runs after the batch's writes are committed, and sees their effects.
     Read,
@@ -45,6 +48,8 @@ pub enum Input<T, C> {
         precedence: Precedence,
         /// The request's size, in the units of [`limits`](super::bounds). At least 1.
         units: usize,
+        /// The tenant that the request serves, if it serves exactly one.
+        tenant: Option<Tenant>,
         /// The request.
         request: T,
     },
@@ -82,10 +87,8 @@ pub struct CommitBatch<T> {
 /// The batcher uses no timers. The duration of each commit sets its pace.
 #[derive(Debug)]
 pub struct Batcher<T, C> {
-    leases: VecDeque<QueuedRequest<T>>,
-    others: VecDeque<QueuedRequest<T>>,
-    /// The total size of the queued requests.
-    units: usize,
+    leases: Vec<T>,
+    others: FairQueue<(Precedence, T)>,
     units_since_commit: usize,
     is_flush_scheduled: bool,
     closed: bool,
@@ -93,19 +96,11 @@ pub struct Batcher<T, C> {
     effects: VecDeque<Effect<T, C>>,
 }
 
-#[derive(Debug)]
-struct QueuedRequest<T> {
-    precedence: Precedence,
-    units: usize,
-    request: T,
-}
-
 impl<T, C> Default for Batcher<T, C> {
     fn default() -> Self {
         Self {
-            leases: VecDeque::new(),
-            others: VecDeque::new(),
-            units: 0,
+            leases: Vec::new(),
+            others: FairQueue::default(),
             units_since_commit: 0,
             is_flush_scheduled: false,
             closed: false,
@@ -116,26 +111,42 @@ impl<T, C> Default for Batcher<T, C> {
 }
 
 impl<T, C> Batcher<T, C> {
-    fn arrived(&mut self, precedence: Precedence, units: usize, request: T) {
-        if let Some(error) = self.refusal(precedence) {
+    fn arrived(
+        &mut self,
+        now: Instant,
+        precedence: Precedence,
+        tenant: Option<Tenant>,
+        units: usize,
+        request: T,
+    ) {
+        if let Some(error) = self.refusal(precedence, tenant.as_ref(), units) {
             self.effects.push_back(Effect::Refuse(request, error));
             return;
         }
-        self.units += units;
         self.units_since_commit += units;
-        let queue =
-            if precedence == Precedence::Lease { &mut self.leases } else { &mut self.others };
-        queue.push_back(QueuedRequest { precedence, units, request });
+        match precedence {
+            Precedence::Lease => self.leases.push(request),
+            _ => self.others.push(now, tenant, units, (precedence, request)),
+        }
         self.schedule();
     }
 
     /// Returns the error for a request that cannot be queued. A full queue still accepts lease
     /// operations, because each node has at most one in flight.
-    fn refusal(&mut self, precedence: Precedence) -> Option<StoreError> {
+    fn refusal(
+        &mut self,
+        precedence: Precedence,
+        tenant: Option<&Tenant>,
+        units: usize,
+    ) -> Option<StoreError> {
         if self.closed {
             return Some(StoreError::Stopped);
         }
-        if self.units < WAITING_UNITS_MAX || precedence == Precedence::Lease {
+        let queued = self.others.units();
+        if queued < WAITING_UNITS_MAX
+            || precedence == Precedence::Lease
+            || queued < 2 * WAITING_UNITS_MAX && self.others.stays_quiet(tenant, units)
+        {
             return None;
         }
         self.units_since_commit += 1;
@@ -149,27 +160,23 @@ impl<T, C> Batcher<T, C> {
         }
     }
 
-    fn commit(&mut self) {
+    fn commit(&mut self, now: Instant) {
         self.units_since_commit = 0;
-        let (mut writes, mut reads, mut units) = (Vec::new(), Vec::new(), 0);
-        while units < BATCH_UNITS_MAX
-            && let Some(next) = self.leases.pop_front().or_else(|| self.others.pop_front())
-        {
-            units += next.units;
-            match next.precedence {
-                Precedence::Lease | Precedence::Write => writes.push(next.request),
-                Precedence::Read => reads.push(next.request),
+        let (mut writes, mut reads) = (std::mem::take(&mut self.leases), Vec::new());
+        for (precedence, request) in self.others.take(now, usize::MAX) {
+            match precedence {
+                Precedence::Lease | Precedence::Write => writes.push(request),
+                Precedence::Read => reads.push(request),
             }
         }
-        self.units -= units;
-        if units > 0 {
+        if !(writes.is_empty() && reads.is_empty()) {
             self.effects.push_back(Effect::Commit(CommitBatch { writes, reads }));
         }
     }
 
-    fn flush(&mut self) {
+    fn flush(&mut self, now: Instant) {
         self.is_flush_scheduled = false;
-        self.commit();
+        self.commit(now);
         if !(self.leases.is_empty() && self.others.is_empty()) {
             self.schedule();
         } else if !self.closing.is_empty() {
@@ -182,14 +189,14 @@ impl<T, C> Machine for Batcher<T, C> {
     type Input = Input<T, C>;
     type Effect = Effect<T, C>;
 
-    fn handle(&mut self, _: Instant, input: Self::Input) {
+    fn handle(&mut self, now: Instant, input: Self::Input) {
         match input {
-            Input::Arriving if self.units_since_commit >= WAITING_UNITS_MAX => self.commit(),
+            Input::Arriving if self.units_since_commit >= WAITING_UNITS_MAX => self.commit(now),
             Input::Arriving => {}
-            Input::Arrived { precedence, units, request } => {
-                self.arrived(precedence, units.max(1), request);
+            Input::Arrived { precedence, units, tenant, request } => {
+                self.arrived(now, precedence, tenant, units.max(1), request);
             }
-            Input::Flush => self.flush(),
+            Input::Flush => self.flush(now),
             Input::Close(caller) => {
                 self.closed = true;
                 self.closing.push(caller);
@@ -214,6 +221,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::store::bounds::BATCH_UNITS_MAX;
 
     type It = Batcher<u32, char>;
 
@@ -228,7 +236,7 @@ mod tests {
         units: usize,
         request: u32,
     ) -> Vec<Effect<u32, char>> {
-        effects(it, Input::Arrived { precedence, units, request })
+        effects(it, Input::Arrived { precedence, units, tenant: None, request })
     }
 
     fn commit(writes: &[u32], reads: &[u32]) -> Effect<u32, char> {
@@ -274,6 +282,22 @@ mod tests {
         assert_eq!(effects(&mut it, Input::Arriving), [], "and was made");
         assert_eq!(arrive(&mut it, Precedence::Write, 1, 5), []);
         assert_eq!(effects(&mut it, Input::Flush), [commit(&[2, 5], &[])]);
+    }
+
+    #[test]
+    fn quiet_tenant_is_admitted_and_served_first_while_another_fills_the_queue() {
+        let mut it = It::default();
+        let mut send = |tenant, units, request| {
+            let tenant = Tenant::new(tenant).ok();
+            effects(
+                &mut it,
+                Input::Arrived { precedence: Precedence::Write, units, tenant, request },
+            )
+        };
+        send("busy", WAITING_UNITS_MAX, 1);
+        assert!(matches!(send("busy", 1, 2)[..], [Effect::Refuse(2, StoreError::Busy(_))]));
+        assert_eq!(send("quiet", 1, 3), []);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[3], &[]), Effect::Schedule]);
     }
 
     #[test]
@@ -337,7 +361,7 @@ mod tests {
                 } else if std::mem::take(&mut is_due) {
                     take(effects(&mut it, Input::Flush), &mut is_due);
                 }
-                prop_assert!(is_due || it.units == 0);
+                prop_assert!(is_due || it.leases.is_empty() && it.others.is_empty());
             }
             while std::mem::take(&mut is_due) {
                 take(effects(&mut it, Input::Flush), &mut is_due);

@@ -36,6 +36,11 @@ pub const NUMBER_MAX: u64 = i64::MAX as u64;
 /// operation by only some tens of milliseconds.
 pub const BATCH_UNITS_MAX: usize = 4_096;
 
+/// One tenant's share of a commit while several tenants are active. It takes a few milliseconds, for
+/// which another tenant's request has to wait. With a smaller share, a busy tenant would spend much
+/// of its time on round trips and fsyncs.
+pub const SHARED_BATCH_UNITS: usize = 128;
+
 /// The maximum size of all requests waiting for a commit, in the same units. Further requests are
 /// rejected as busy. Sixteen full commits are about a second of work, and at most 64 MiB of text.
 pub const WAITING_UNITS_MAX: usize = 16 * BATCH_UNITS_MAX;

@@ -18,6 +18,7 @@ pub mod batch;
 pub mod bounds;
 pub mod clock;
 mod error;
+pub mod fair_queue;
 pub mod flows;
 pub mod inspect;
 pub mod jobs;

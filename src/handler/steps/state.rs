@@ -90,7 +90,7 @@ pub(super) fn write(cx: &JobContext, flow: &mut FlowState, mut step: SaveStep) -
         let since = Clock.now();
         let saved = match &node {
             Some(node) if step.may_claim() => call_with_retries(&node.deque, step).await,
-            _ => store.save(job.attempt, step).await,
+            _ => store.save(&job, step).await,
         };
         if let Some(node) = node {
             node.metrics.record_store_waits([(&job.spec.tenant, since)]);

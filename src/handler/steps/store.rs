@@ -7,6 +7,7 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::{StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::flows::runs::{Continue, Continued, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
@@ -82,8 +83,12 @@ impl StepStore {
             Self::Node(store) if job.has_steps => {
                 known = node.map_or(known, |node| lock(&node.cache).take(job));
                 loop {
-                    let changes =
-                        call_with_retries(&store.resume_flow, known.request(job.spec.id)).await?;
+                    let changes = call_for_tenant(
+                        &store.resume_flow,
+                        Some(&job.spec.tenant),
+                        known.request(job.spec.id),
+                    )
+                    .await?;
                     if known.update(job.token, changes) {
                         break;
                     }
@@ -98,9 +103,11 @@ impl StepStore {
     }
 
     /// Stores a step. A test context discards the step's jobs.
-    pub(super) async fn save(&self, attempt: u32, step: SaveStep) -> StoreResult<Saved> {
+    pub(super) async fn save(&self, job: &ClaimedJob, step: SaveStep) -> StoreResult<Saved> {
         match (self, &step.value) {
-            (Self::Node(store), _) => call_with_retries(&store.save_step, step).await,
+            (Self::Node(store), _) => {
+                call_for_tenant(&store.save_step, Some(&job.spec.tenant), step).await
+            }
             (Self::Test(_), StepValue::Wait { .. }) => Err(no_mailbox()),
             (Self::Test(flow), value) => {
                 let (result, wakes_in_ms) =
@@ -109,7 +116,7 @@ impl StepStore {
                 steps.retain(|it| {
                     !step.forgets.contains(&it.name) && !step.withdraws.contains(&it.name)
                 });
-                steps.push(StepRecord::new(step.name, attempt, unix_ms(), result, wakes_in_ms));
+                steps.push(StepRecord::new(step.name, job.attempt, unix_ms(), result, wakes_in_ms));
                 Ok(Saved::Stored)
             }
         }
@@ -146,13 +153,21 @@ pub(crate) async fn call_with_retries<R: StoreRequest + Clone>(
     store: &StoreRecipient<R>,
     request: R,
 ) -> StoreResult<R::Response> {
+    call_for_tenant(store, None, request).await
+}
+
+async fn call_for_tenant<R: StoreRequest + Clone>(
+    store: &StoreRecipient<R>,
+    tenant: Option<&Tenant>,
+    request: R,
+) -> StoreResult<R::Response> {
     for _ in 1..TRIES {
-        match store.call(request.clone()).await {
+        match store.call_for(tenant.cloned(), request.clone()).await {
             Err(error) if error.is_retryable() => {}
             answer => return answer,
         }
     }
-    store.call(request).await
+    store.call_for(tenant.cloned(), request).await
 }
 
 #[cfg(test)]

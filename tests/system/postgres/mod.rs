@@ -12,6 +12,7 @@ mod doctor;
 mod entry_points;
 mod failover;
 mod fixtures;
+mod floods;
 mod flows;
 mod full_server;
 mod generated;

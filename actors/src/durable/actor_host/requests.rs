@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::durable::host::{HostRequest, Response};
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
+use meshwork_protocol::store::fair_queue::sole_tenant;
 use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Lookup, NextDue, Release, Route, Start,
 };
@@ -34,10 +35,14 @@ impl StoreRecipients {
     pub fn send(&self, request: HostRequest) -> BoxFuture<'static, Response> {
         match request {
             HostRequest::Lookup(it) => self.lookup.call(it).map(Response::Lookup).boxed(),
-            HostRequest::Open(it) => self.open.call(it).map(Response::Open).boxed(),
+            HostRequest::Open(it) => {
+                let tenant = sole_tenant(it.turns.iter().map(|turn| &turn.key.tenant));
+                self.open.call_for(tenant, it).map(Response::Open).boxed()
+            }
             HostRequest::Close(it) => {
                 let (live, turns) = (self.live.clone(), it.turns.clone());
-                let closed = self.close.call(it).map(move |closed| {
+                let tenant = sole_tenant(turns.iter().map(|turn| &turn.key.tenant));
+                let closed = self.close.call_for(tenant, it).map(move |closed| {
                     live.announce_turns(&turns, closed.as_deref().unwrap_or_default());
                     Response::Close(closed)
                 });
@@ -46,9 +51,11 @@ impl StoreRecipients {
             HostRequest::Start(it) => self.start.call(it).map(Response::Start).boxed(),
             HostRequest::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
             HostRequest::Release(it) => self.release.call(it).map(Response::Release).boxed(),
-            HostRequest::Insert(number, it) => {
-                self.insert.call(it).map(move |it| Response::Insert(number, it)).boxed()
-            }
+            HostRequest::Insert(number, it) => self
+                .insert
+                .call_for(it.tenant(), it)
+                .map(move |it| Response::Insert(number, it))
+                .boxed(),
             HostRequest::Claim(it) => {
                 self.claim.call(ClaimAndReport(it)).map(Response::Claim).boxed()
             }

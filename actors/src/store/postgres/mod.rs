@@ -55,6 +55,7 @@ use actix::prelude::*;
 use actix_rt::time::Instant;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
@@ -228,7 +229,7 @@ macro_rules! changes {
             fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
                 let units: fn(&Self) -> usize = $units;
                 let units = units(&asked.request);
-                queues.of(ConnectionRole::Jobs).push(Precedence::Write, units, WorkItem::Change(ExchangeRequest::$request(asked)));
+                queues.of(ConnectionRole::Jobs).push(Precedence::Write, asked.tenant.clone(), units, WorkItem::Change(ExchangeRequest::$request(asked)));
             }
         })*
     };
@@ -249,6 +250,7 @@ impl PgOperation for ClaimAndReport {
         let units = asked.request.0.max.min(CLAIM_MAX);
         queues.of(ConnectionRole::Jobs).push(
             Precedence::Write,
+            asked.tenant.clone(),
             units,
             WorkItem::Change(ExchangeRequest::ClaimDue(asked)),
         );
@@ -259,11 +261,15 @@ impl PgOperation for ClaimAndReport {
 impl PgOperation for ClaimDue {
     fn enter(
         queues: &RequestQueues,
-        PendingRequest { request, deadline, caller }: PendingRequest<Self>,
+        PendingRequest { request, tenant, deadline, caller }: PendingRequest<Self>,
     ) {
         let (sender, claimed) = reply::channel();
-        let asked =
-            PendingRequest { request: ClaimAndReport(request), deadline, caller: Some(sender) };
+        let asked = PendingRequest {
+            request: ClaimAndReport(request),
+            tenant,
+            deadline,
+            caller: Some(sender),
+        };
         ClaimAndReport::enter(queues, asked);
         spawn(async move {
             if let (Ok(answer), Some(caller)) = (claimed.await, caller) {
@@ -278,16 +284,21 @@ impl PgOperation for ClaimDue {
 impl PgOperation for FinishAndClaim {
     fn enter(
         queues: &RequestQueues,
-        PendingRequest { request, deadline, caller }: PendingRequest<Self>,
+        PendingRequest { request, tenant, deadline, caller }: PendingRequest<Self>,
     ) {
         let ((of_finish, finished), (of_claim, claimed)) = (reply::channel(), reply::channel());
         Finish::enter(
             queues,
-            PendingRequest { request: request.0, deadline, caller: Some(of_finish) },
+            PendingRequest {
+                request: request.0,
+                tenant: tenant.clone(),
+                deadline,
+                caller: Some(of_finish),
+            },
         );
         ClaimAndReport::enter(
             queues,
-            PendingRequest { request: request.1, deadline, caller: Some(of_claim) },
+            PendingRequest { request: request.1, tenant, deadline, caller: Some(of_claim) },
         );
         spawn(async move {
             if let (Ok(finished), Ok(claimed), Some(caller)) =
@@ -302,6 +313,18 @@ impl PgOperation for FinishAndClaim {
 impl PgOperation for Insert {
     fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
         queues.insert(asked);
+    }
+}
+
+impl PgOperation for AppendOutput {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
+        let (tenant, units) = (asked.tenant.clone(), asked.request.size());
+        queues.of(ConnectionRole::Jobs).push(
+            Precedence::Write,
+            tenant,
+            units,
+            WorkItem::Output(asked),
+        );
     }
 }
 
@@ -329,7 +352,7 @@ macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
         $($(impl PgOperation for $request {
             fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
-                queues.of(ConnectionRole::$role).push(Precedence::$precedence, TASK_UNITS, WorkItem::Task(Box::new(asked)));
+                queues.of(ConnectionRole::$role).push(Precedence::$precedence, asked.tenant.clone(), TASK_UNITS, WorkItem::Task(Box::new(asked)));
             }
         })*)*
     };
@@ -359,7 +382,7 @@ tasks! {
     Leases, Write: SendHints;
     Jobs, Write: SwapParcels, ListSubscribers;
     // Like steps, an attempt's output is read on the connection that started the attempt.
-    Jobs, Write: AppendOutput, ReadOutput;
+    Jobs, Write: ReadOutput;
     Leases, Write: ReadOutputEnds, ReadRevisions, ReadVersions;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, DeclareLeaseEnd;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
@@ -376,9 +399,15 @@ impl Handler<AnyCall> for PostgresStore {
 }
 
 impl<O: PgOperation> Serve<O> for PostgresStore {
-    fn serve(&mut self, request: O, caller: Option<Caller<O::Response>>, _: &mut Self::Context) {
+    fn serve(
+        &mut self,
+        request: O,
+        tenant: Option<Tenant>,
+        caller: Option<Caller<O::Response>>,
+        _: &mut Self::Context,
+    ) {
         let deadline = Instant::now() + self.database.options().busy_wait;
-        O::enter(&self.queues, PendingRequest { request, deadline, caller });
+        O::enter(&self.queues, PendingRequest { request, tenant, deadline, caller });
     }
 }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
@@ -34,14 +35,17 @@ const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
 const BUSY: &str = r#""busy""#;
 
 /// The assumed size of one job's steps, in the units that limit the size of a batch.
-const STEPS_UNITS: usize = 128;
+const STEPS_UNITS: usize = 7;
+
+/// The most jobs whose steps one call reads, because the steps may be much larger than assumed.
+const READS_MAX: usize = 32;
 
 /// A request to `meshwork.post` as JSON, and the function that answers its caller.
 pub(super) struct Post {
     /// The cheapest SQL function call that can execute the request.
     call: &'static str,
-    /// The expected size of the response. It limits how many large responses share a round trip.
-    response_units: usize,
+    pub(super) tenant: Option<Tenant>,
+    reads_steps: bool,
     json: String,
     claimant: Option<Claimant>,
     solo: Option<Box<Solo>>,
@@ -90,7 +94,8 @@ impl Post {
         let read = move |json: String| read_reply(&json).map(convert);
         Self {
             call: POST,
-            response_units: 0,
+            tenant: asked.tenant.clone(),
+            reads_steps: false,
             json,
             claimant: None,
             solo: None,
@@ -108,7 +113,7 @@ impl Post {
 
     /// Returns the size of the request, in the units that limit the size of a batch.
     pub(super) fn units(&self) -> usize {
-        1 + self.response_units + self.json.len() / 1_024
+        1 + STEPS_UNITS * usize::from(self.reads_steps) + self.json.len() / 1_024
     }
 }
 
@@ -175,7 +180,7 @@ fn records(steps: Vec<StepTuple>) -> Vec<StepRecord> {
 impl From<PendingRequest<ReadSteps>> for Post {
     fn from(asked: PendingRequest<ReadSteps>) -> Self {
         let json = serde_json::json!({ "job": asked.request.job, "name": asked.request.only });
-        Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, records) }
+        Self { reads_steps: true, ..Self::new(json.to_string(), asked, records) }
     }
 }
 
@@ -209,14 +214,14 @@ fn changes(row: Option<FlowRow>) -> FlowChanges {
 impl From<PendingRequest<ReadFlow>> for Post {
     fn from(asked: PendingRequest<ReadFlow>) -> Self {
         let json = flow_query(&ResumeFlow { job: asked.request.job, known: None });
-        Self { response_units: STEPS_UNITS, ..Self::new(json, asked, |row| changes(row).flow) }
+        Self { reads_steps: true, ..Self::new(json, asked, |row| changes(row).flow) }
     }
 }
 
 impl From<PendingRequest<ResumeFlow>> for Post {
     fn from(asked: PendingRequest<ResumeFlow>) -> Self {
         let json = flow_query(&asked.request);
-        Self { response_units: STEPS_UNITS, ..Self::new(json, asked, changes) }
+        Self { reads_steps: true, ..Self::new(json, asked, changes) }
     }
 }
 
@@ -311,6 +316,9 @@ pub(super) async fn send_posts(session: &mut PgSession, mut posts: Vec<Post>, lo
     let mut batches = vec![posts];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
     while let Some(mut batch) = batches.pop() {
+        if let Some(at) = (0..batch.len()).filter(|at| batch[*at].reads_steps).nth(READS_MAX) {
+            batches.push(batch.split_off(at));
+        }
         let requests: Vec<_> =
             batch.iter_mut().map(|post| post.request(&session.database)).collect();
         let requests = format!("[{}]", requests.join(","));

@@ -7,17 +7,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::OneshotSender;
 use actix_rt::time::Instant;
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, Effect, Input, Precedence};
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
-use meshwork_protocol::time;
 use tokio::sync::Notify;
 
+use crate::runtime::clock::Clock;
 use crate::store::reply::Caller;
 
 /// A request, and the caller that waits for its reply.
 pub(super) struct PendingRequest<R: Request> {
     pub(super) request: R,
+    /// The tenant that the request serves, if it serves exactly one.
+    pub(super) tenant: Option<Tenant>,
     /// The time at which the request times out.
     pub(super) deadline: Instant,
     pub(super) caller: Option<Caller<R::Response>>,
@@ -42,6 +45,8 @@ pub(super) type Closer = OneshotSender<()>;
 /// The next batch for a queue's worker to execute.
 pub(super) struct NextBatch<T> {
     pub(super) batch: Vec<T>,
+    /// Whether further requests are queued.
+    pub(super) has_more: bool,
     /// The callers that wait for the queue to close. Set only if this is the last batch.
     pub(super) closers: Option<Vec<Closer>>,
 }
@@ -70,8 +75,14 @@ impl<T> Default for RequestQueue<T> {
 
 impl<T: QueuedRequest> RequestQueue<T> {
     /// Queues a request, or fails it if the queue is full or closed.
-    pub(super) fn push(&self, precedence: Precedence, units: usize, request: T) {
-        self.input(Input::Arrived { precedence, units, request });
+    pub(super) fn push(
+        &self,
+        precedence: Precedence,
+        tenant: Option<Tenant>,
+        units: usize,
+        request: T,
+    ) {
+        self.input(Input::Arrived { precedence, units, tenant, request });
     }
 
     /// Refuses further requests, and notifies `closer` when the queued ones are done.
@@ -97,7 +108,7 @@ impl<T: QueuedRequest> RequestQueue<T> {
     }
 
     fn input(&self, input: Input<T, Closer>) -> NextBatch<T> {
-        let mut next = NextBatch { batch: Vec::new(), closers: None };
+        let mut next = NextBatch { batch: Vec::new(), has_more: false, closers: None };
         let mut batcher = self.lock();
         let Some(batcher) = &mut *batcher else {
             if let Input::Arrived { request, .. } = input {
@@ -105,10 +116,13 @@ impl<T: QueuedRequest> RequestQueue<T> {
             }
             return next;
         };
-        batcher.handle(time::Instant::ZERO, input);
+        batcher.handle(Clock.coarse(), input);
         while let Some(effect) = batcher.poll_effect() {
             match effect {
-                Effect::Schedule => self.batch_ready.notify_one(),
+                Effect::Schedule => {
+                    next.has_more = true;
+                    self.batch_ready.notify_one();
+                }
                 Effect::Refuse(request, error) => request.fail(error),
                 Effect::Commit(batch) => next.batch = batch.writes,
                 Effect::Closed(closers) => next.closers = Some(closers),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::jobs::insert::insert_units;
+use meshwork_protocol::store::jobs::output::AppendOutput;
 use meshwork_protocol::store::{Insert, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
@@ -15,6 +16,7 @@ use super::bounds::INSERT_APART;
 use super::database::PgDatabase;
 use super::exchange::{ExchangeRequest, exchange};
 use super::jobs::blocked::{BlockedInserts, InsertProbe};
+use super::jobs::output::send_output;
 use super::posts::{Post, send_posts};
 use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
 use super::session::{ConnectionRole, PgSession};
@@ -37,6 +39,7 @@ pub(super) enum WorkItem {
     /// own.
     Probe(InsertProbe),
     Post(Post),
+    Output(PendingRequest<AppendOutput>),
     Task(Box<dyn AnyTask>),
 }
 
@@ -46,6 +49,7 @@ impl QueuedRequest for WorkItem {
             Self::Change(change) => change.fail(error),
             Self::Probe(probe) => probe.asked.answer(Err(error)),
             Self::Post(post) => (post.answer)(Err(error)),
+            Self::Output(asked) => asked.answer(Err(error)),
             Self::Task(task) => task.fail(error),
         }
     }
@@ -71,7 +75,12 @@ impl RequestQueues {
     }
 
     pub(super) fn post(&self, post: Post) {
-        self.of(ConnectionRole::Jobs).push(Precedence::Write, post.units(), WorkItem::Post(post));
+        self.of(ConnectionRole::Jobs).push(
+            Precedence::Write,
+            post.tenant.clone(),
+            post.units(),
+            WorkItem::Post(post),
+        );
     }
 
     pub(super) fn insert(&self, asked: PendingRequest<Insert>) {
@@ -81,6 +90,7 @@ impl RequestQueues {
         let (role, units) = route(&asked.request, false);
         self.of(role).push(
             Precedence::Write,
+            asked.tenant.clone(),
             units,
             WorkItem::Change(ExchangeRequest::Insert(asked)),
         );
@@ -89,8 +99,14 @@ impl RequestQueues {
     fn retry(&self, asked: PendingRequest<Insert>) {
         let (queues, (role, units)) = (self.clone(), route(&asked.request, true));
         spawn(async move {
-            let submit =
-                |probe| queues.of(role).push(Precedence::Write, units, WorkItem::Probe(probe));
+            let submit = |probe: InsertProbe| {
+                queues.of(role).push(
+                    Precedence::Write,
+                    probe.asked.tenant.clone(),
+                    units,
+                    WorkItem::Probe(probe),
+                )
+            };
             if let Some(asked) = queues.blocked.retry(asked, submit).await {
                 queues.insert(asked);
             }
@@ -147,7 +163,7 @@ impl ConnectionWorker {
         let mut borrowers = self.borrowers.take();
         let mut next_borrower = async || borrowers.as_mut()?.recv().await;
         loop {
-            let NextBatch { mut batch, mut closers } = tokio::select! {
+            let NextBatch { mut batch, has_more, mut closers } = tokio::select! {
                 biased;
                 Some((batch, _done)) = next_borrower() => {
                     self.run(batch).await;
@@ -157,7 +173,7 @@ impl ConnectionWorker {
                 next = queue.next() => next,
                 never = self.session.idle() => match never {},
             };
-            if closers.is_none() && should_wait_for_more(&batch) {
+            if closers.is_none() && !has_more && should_wait_for_more(&batch) {
                 sleep(BATCH_DELAY).await;
                 let more = queue.more();
                 batch.extend(more.batch);
@@ -186,16 +202,22 @@ impl ConnectionWorker {
     }
 
     async fn run(&mut self, batch: Vec<WorkItem>) {
-        // Send steps and the other `Post` requests first, so that the result of an aborted attempt
+        // Send output and `Post` requests such as steps first, so that the result of an aborted attempt
         // is not stored before that attempt's last step.
         let (mut together, mut posts, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+        let mut output = Vec::new();
         for work in batch {
-            if let WorkItem::Post(post) = work { posts.push(post) } else { rest.push(work) }
+            match work {
+                WorkItem::Post(post) => posts.push(post),
+                WorkItem::Output(asked) => output.push(asked),
+                work => rest.push(work),
+            }
         }
         send_posts(&mut self.session, posts, self.role.lock_wait()).await;
+        send_output(&mut self.session, output).await;
         for work in rest {
             match work {
-                WorkItem::Post(_) => unreachable!("posts have been sent"),
+                WorkItem::Post(_) | WorkItem::Output(_) => unreachable!("these have been sent"),
                 WorkItem::Change(change) if change.fits(&together) => together.push(change),
                 WorkItem::Change(change) => {
                     self.exchange(replace(&mut together, vec![change])).await;

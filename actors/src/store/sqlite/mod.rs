@@ -36,10 +36,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
-use meshwork_protocol::time::Instant;
 
 use self::database::{Database, PendingRequest};
 pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
@@ -51,6 +51,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::Caller;
 use crate::platform::filesystem::{Filesystem, Medium};
+use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
 use crate::runtime::task::spawn;
 
@@ -145,7 +146,7 @@ impl SqliteStore {
         input: Input<Box<dyn PendingRequest>, CloseCaller>,
         ctx: &mut FairContext<Self>,
     ) {
-        lock(&self.batcher).handle(Instant::ZERO, input);
+        lock(&self.batcher).handle(Clock.coarse(), input);
         loop {
             // The lock is not held while a batch is committed.
             let effect = lock(&self.batcher).poll_effect();
@@ -277,6 +278,7 @@ impl<O: Operation> Serve<O> for SqliteStore {
     fn serve(
         &mut self,
         operation: O,
+        tenant: Option<Tenant>,
         caller: Option<Caller<O::Response>>,
         ctx: &mut Self::Context,
     ) {
@@ -293,7 +295,7 @@ impl<O: Operation> Serve<O> for SqliteStore {
         let (precedence, units) = (O::PRECEDENCE, operation.units());
         let request: Box<dyn PendingRequest> = Box::new(QueuedOperation::new(operation, caller));
         let mut batcher = lock(&self.batcher);
-        batcher.handle(Instant::ZERO, Input::Arrived { precedence, units, request });
+        batcher.handle(Clock.coarse(), Input::Arrived { precedence, units, tenant, request });
         while let Some(effect) = batcher.poll_effect() {
             dispatch_effect(effect, ctx);
         }
@@ -314,7 +316,7 @@ pub struct Closing(SharedBatcher);
 impl MessageResponse<SqliteStore, Close> for Closing {
     fn handle(self, ctx: &mut FairContext<SqliteStore>, caller: CloseCaller) {
         let mut batcher = lock(&self.0);
-        batcher.handle(Instant::ZERO, Input::Close(caller));
+        batcher.handle(Clock.coarse(), Input::Close(caller));
         while let Some(effect) = batcher.poll_effect() {
             dispatch_effect(effect, ctx);
         }

@@ -198,7 +198,7 @@ impl Host {
         actor.requested_at = self.now;
         let units = turn.units();
         actor.phase = ActorPhase::Writing;
-        self.closes.push(&actor.key, Arc::new(turn), units);
+        self.closes.push(self.now, &actor.key, Arc::new(turn), units);
     }
 
     pub(super) fn closed(
@@ -366,7 +366,12 @@ impl Host {
         actor.known.forget_arrivals(leader.job.spec.id);
         let ended = FinishedAttempt { claim: leader.job.claim(), disposition };
         actor.phase = ActorPhase::Writing;
-        self.ends.push(&actor.key, PendingFinish { ended, run, next_node, is_replaced: false }, 16);
+        self.ends.push(
+            self.now,
+            &actor.key,
+            PendingFinish { ended, run, next_node, is_replaced: false },
+            16,
+        );
     }
 
     pub(super) fn finished(
@@ -378,7 +383,7 @@ impl Host {
         if let (Err(error), false) = (is_recorded, ending.is_replaced) {
             replace_text(&mut ending.ended.disposition, &error.to_string());
             (ending.run.log, ending.is_replaced) = (None, true);
-            return self.ends.push(&actor.key, ending, 1);
+            return self.ends.push(self.now, &actor.key, ending, 1);
         }
         let Some(job) = actor.leader.as_ref().map(|leader| leader.job.clone()) else { return };
         let PendingFinish { ended: FinishedAttempt { disposition, .. }, run, next_node, .. } =

@@ -45,7 +45,7 @@ impl Host {
         let ids: SortedSet<_> = unchecked.map(|it| it.job.id).collect();
         let units = ids.len();
         actor.phase = ActorPhase::LookingUp;
-        self.lookups.push(&actor.key, ids, units);
+        self.lookups.push(self.now, &actor.key, ids, units);
     }
 
     pub(super) fn looked_up(&mut self, response: StoreResult<Vec<JobRow>>) {

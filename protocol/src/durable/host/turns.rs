@@ -18,7 +18,6 @@ use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::nudge::Nudge;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{NextWork, OpenTurn, OpenedTurn};
-use crate::store::bounds::BATCH_UNITS_MAX;
 use crate::store::jobs::serial_chunks::may_follow;
 use crate::store::{Release, StoreResult};
 
@@ -28,10 +27,6 @@ const CONFLICTS_MAX: u8 = 3;
 /// The delay before rerunning a message that was running when its node crashed. If an ordinary job
 /// caused the crash, the delay lets that job crash the node again before the message starts.
 const SUSPECT_DELAY: Duration = Duration::from_millis(250);
-
-/// The units that one read counts towards the size of a store request. This limits a request to 128
-/// reads, because the response can contain a state for each.
-const READ_UNITS: usize = BATCH_UNITS_MAX / 128;
 
 impl Host {
     /// Advances an actor until it has to wait. An actor with nothing to do returns to the cache.
@@ -175,7 +170,7 @@ impl Host {
         actor.requested_at = self.now;
         actor.unreported = None;
         (actor.phase, actor.read_need) = (ActorPhase::Opening(self.number()), ReadNeed::No);
-        self.opens.push(&actor.key, request, READ_UNITS);
+        self.opens.push(self.now, &actor.key, request, 1);
     }
 
     pub(super) fn opened(
@@ -243,7 +238,7 @@ impl Host {
     fn start(&mut self, actor: &mut Actor) {
         if let Some(leader) = &actor.leader {
             actor.phase = ActorPhase::Writing;
-            self.starts.push(&actor.key, leader.job.claim(), 1);
+            self.starts.push(self.now, &actor.key, leader.job.claim(), 1);
         }
     }
 

@@ -1,4 +1,6 @@
-//! Combines the enqueue requests of one driver iteration into as few inserts as possible.
+//! Combines the enqueue requests of one driver iteration into few inserts.
+//!
+//! Only consecutive requests of one tenant are combined, so that the store can order them fairly.
 //!
 //! A request with a unique key gets its own insert, because it may have to wait for a user's
 //! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
@@ -7,7 +9,7 @@
 //! The type parameter `C` is the driver's handle for replying to a caller.
 
 use super::dispatcher::InsertPlan;
-use crate::id::{JobId, Owner};
+use crate::id::{JobId, Owner, Tenant};
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
 /// The requests that were accepted and have not been sent to the store yet.
@@ -26,8 +28,11 @@ impl<C> PendingInserts<C> {
     pub fn push(&mut self, plans: Vec<InsertPlan>, caller: C) -> bool {
         let is_first = self.0.is_empty();
         let is_alone = plans.iter().any(|plan| plan.spec.terms.unique.is_some());
+        let joins = |last: &InsertBatch<C>| {
+            !last.is_alone && tenant_of(&last.callers[0].0) == tenant_of(&plans)
+        };
         match self.0.last_mut() {
-            Some(last) if !is_alone && !last.is_alone => last.callers.push((plans, caller)),
+            Some(last) if !is_alone && joins(last) => last.callers.push((plans, caller)),
             _ => self.0.push(InsertBatch { callers: vec![(plans, caller)], is_alone }),
         }
         is_first
@@ -37,6 +42,10 @@ impl<C> PendingInserts<C> {
     pub fn take(&mut self) -> Vec<InsertBatch<C>> {
         std::mem::take(&mut self.0)
     }
+}
+
+fn tenant_of(plans: &[InsertPlan]) -> Option<&Tenant> {
+    plans.first().map(|plan| &plan.spec.tenant)
 }
 
 /// The requests that share one insert.

@@ -419,9 +419,10 @@ impl Deque {
     }
 
     /// Records which tenants a claim has returned jobs for. Call this before the jobs are added.
-    pub fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
+    /// Returns `true` if the claim had a whole round, in which every tenant was served.
+    pub fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) -> bool {
         if jobs.is_empty() {
-            return;
+            return false;
         }
         let mut counts = SortedMap::<&Tenant, (u32, i16)>::new();
         for spec in jobs.iter().map(|job| &job.spec) {
@@ -440,6 +441,8 @@ impl Deque {
         self.shares.advance(now);
         self.shares.claimed(&tenants, |tenant| self.pause.includes(tenant));
         self.end_pause(now);
+        // The first and the last round may be partial.
+        most > Some(2)
     }
 
     /// Records that the claim that was sent at `asked_at` returned fewer jobs than requested.

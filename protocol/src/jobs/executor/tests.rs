@@ -556,7 +556,7 @@ fn crowded(executor: &mut Executor) -> (usize, usize) {
 }
 
 fn of_other(n: u64) -> ClaimedJob {
-    let tenant = crate::id::Tenant::new("other").unwrap();
+    let tenant = Tenant::new("other").unwrap();
     claimed(JobSpec { tenant, max_attempts: 2, ..spec(n) }, 1)
 }
 

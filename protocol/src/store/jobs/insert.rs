@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::id::{FencingToken, Generation, JobId, NodeId, Owner};
+use crate::id::{FencingToken, Generation, JobId, NodeId, Owner, Tenant};
 use crate::job::JobSpec;
+use crate::store::fair_queue::sole_tenant;
 use crate::store::request::Request;
 
 /// A job to insert.
@@ -58,6 +59,11 @@ pub struct Insert {
 }
 
 impl Insert {
+    /// Returns the tenant of the jobs, unless they have several.
+    pub fn tenant(&self) -> Option<Tenant> {
+        sole_tenant(self.jobs.iter().map(|job| &job.spec.tenant))
+    }
+
     /// Returns the request by which a store inserts jobs itself, as a process without a lease would.
     pub fn by_store(jobs: Vec<NewJob>) -> Self {
         let node = NodeId::new("(store)").expect("visible text");

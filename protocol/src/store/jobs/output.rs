@@ -44,6 +44,13 @@ pub enum Appended {
     Locked,
 }
 
+impl AppendOutput {
+    /// Returns the request's size, in the units that bound a commit.
+    pub fn size(&self) -> usize {
+        self.chunks.iter().map(|it| 1 + it.1.body.len() / 1_024).sum()
+    }
+}
+
 impl Request for AppendOutput {
     type Response = Vec<Appended>;
 }

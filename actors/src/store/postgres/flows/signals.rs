@@ -71,7 +71,10 @@ pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<Post
     let Some(job) = asked.request.start.take() else { return queues.post(asked.into()) };
     let (caller, posted) = reply::channel();
     let (request, deadline) = (asked.request.clone(), asked.deadline);
-    queues.post(PendingRequest { request, deadline, caller: Some(caller) }.into());
+    queues.post(
+        PendingRequest { request, tenant: asked.tenant.clone(), deadline, caller: Some(caller) }
+            .into(),
+    );
     let queues = queues.clone();
     spawn(async move {
         let answer = match posted.await.unwrap_or(Err(StoreError::Stopped)) {
@@ -94,11 +97,13 @@ async fn start(
         let (caller, posted) = reply::channel();
         let task = PendingRequest {
             request: request.clone(),
+            tenant: asked.tenant.clone(),
             deadline: asked.deadline,
             caller: Some(caller),
         };
         queues.of(ConnectionRole::Leases).push(
             Precedence::Write,
+            asked.tenant.clone(),
             TASK_UNITS,
             WorkItem::Task(Box::new(task)),
         );

@@ -11,6 +11,7 @@ use tokio_postgres::Row;
 use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::{Read, server_limit};
+use crate::store::postgres::request_queue::PendingRequest;
 use crate::store::postgres::rows::{RowError, millis, number, unsigned, uuid};
 use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::task::Task;
@@ -33,10 +34,23 @@ const ENDS: &str = "
     )
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) ORDER BY u.nth";
 
-impl Task for AppendOutput {
-    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<Appended>> {
-        let send = async |conn: &PgConnection, _: bool| append(conn, self).await;
-        session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), send).await
+/// Executes and answers `requests` in one round trip.
+pub(in super::super) async fn send_output(
+    session: &mut PgSession,
+    requests: Vec<PendingRequest<AppendOutput>>,
+) {
+    let Some(deadline) = requests.iter().map(|it| it.deadline).max() else { return };
+    let all = AppendOutput {
+        chunks: requests.iter().flat_map(|it| &it.request.chunks).cloned().collect(),
+    };
+    let send = async |conn: &PgConnection, _: bool| append(conn, &all).await;
+    let mut answers = session
+        .run(&mut RetryState::new(AccessMode::Idempotent, deadline), send)
+        .await
+        .map(Vec::into_iter);
+    for asked in requests {
+        let own = answers.as_mut().map(|it| it.take(asked.request.chunks.len()).collect());
+        asked.answer(own.map_err(|error| error.clone()));
     }
 }
 

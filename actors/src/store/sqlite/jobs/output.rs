@@ -81,7 +81,7 @@ impl Operation for AppendOutput {
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {
-        self.chunks.iter().map(|it| 1 + it.1.body.len() / 1_024).sum()
+        self.size()
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {

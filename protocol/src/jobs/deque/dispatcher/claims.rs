@@ -26,6 +26,7 @@ use crate::nudge::Nudge;
 use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;
 use crate::sorted::SortedMap;
+use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
@@ -166,6 +167,9 @@ impl Dispatcher {
             // much faster.
             let size = share(self.config.capacity, peers).max(starts).max(self.pace.capacity / 4);
             let size = if self.poller.was_full() { size.max(self.pace.claim) } else { size };
+            // Other tenants' requests wait while the store executes a claim.
+            let backlogs = self.deque.shares().backlogs_if_shared();
+            let size = backlogs.map_or(size, |it| size.min(SHARED_BATCH_UNITS * it.max(1)));
             let space = self.acquire(now, size);
             if space > 0 {
                 return space;
@@ -314,7 +318,13 @@ impl Dispatcher {
         }
         self.yield_to(now, rivals);
         self.may_steal |= got > 0;
-        self.deque.claimed(now, &jobs);
+        if self.deque.claimed(now, &jobs)
+            && !claim.has_exclusions
+            && let Some(priority) = jobs.iter().map(|job| job.spec.priority).max()
+        {
+            self.spilled
+                .keep_below(claim.sent_at, priority, |of| self.deque.shares().has_stored(of));
+        }
         self.receive(now, jobs, false);
         if is_empty {
             self.spilled.keep(claim.sent_at, |of| self.deque.was_skipped(of, claim.sent_at));

@@ -123,19 +123,19 @@ impl Dispatcher {
         self.unplaced |= is_placed_here && !runs_here;
         let is_due = due_in.is_zero() && spec.terms.prerequisites().is_empty();
         let is_due_here = is_due && is_placed_here && runs_here && !is_hosted && !self.closed;
-        let claim = is_due_here
+        let may_claim = is_due_here
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
-            && !self.would_hoard(&spec)
-            && self.reserve_space(now, &spec);
+            && !self.would_hoard(&spec);
+        let may_start =
+            may_claim && spec.terms.may_start_at_once() && self.may_start_early(Some(&spec));
+        // An urgent job bypasses the deque, so it needs no space there.
+        let is_urgent = may_start && self.is_quiet(&spec);
+        let claim = is_urgent || may_claim && self.reserve_space(now, &spec);
         if is_due_here && !claim {
-            self.spilled.add(&spec.tenant, spec.priority);
+            self.spilled.add(now, &spec.tenant, spec.priority);
         }
-        let is_urgent = claim && self.is_quiet(&spec);
-        let start = claim
-            && (is_urgent || self.free_credits() > 0)
-            && spec.terms.may_start_at_once()
-            && self.may_start_early(Some(&spec));
+        let start = is_urgent || claim && may_start && self.free_credits() > 0;
         let starts = start.then(|| self.budget.reserve(now, 1, is_urgent));
         let (generation, epoch) = (Generation::default(), self.epoch);
         InsertPlan { spec, affinity, claim, starts, generation, accepted_at: now, due_in, epoch }
@@ -160,12 +160,12 @@ impl Dispatcher {
         }
         for plan in &plans {
             self.placement.answered(&plan.spec);
-            if plan.claim {
+            if plan.has_space() {
                 self.capacity.end_reservation();
             }
             plan.starts.into_iter().for_each(|starts| self.budget.settle(starts));
         }
-        let mut entries = Vec::new();
+        let (mut entries, mut without_space) = (Vec::new(), Vec::new());
         // Delayed jobs get a nudge of their own, so that the node learns their due time.
         let mut nudges = SortedMap::<(NodeId, bool), Nudge>::new();
         for (plan, outcome) in plans.into_iter().zip(outcomes) {
@@ -183,7 +183,10 @@ impl Dispatcher {
                 // The lease was lost after the job was inserted as claimed, so the job must not
                 // run.
                 Some(_) if plan.epoch != self.epoch => {}
-                Some((token, false)) => entries.push(entry(now, plan.spec, token, permit, None)),
+                Some((token, false)) => {
+                    let list = if plan.has_space() { &mut entries } else { &mut without_space };
+                    list.push(entry(now, plan.spec, token, permit, None));
+                }
                 Some((token, true)) => {
                     let is_urgent = plan.starts.is_some_and(|starts| starts.is_urgent);
                     let entry = entry(now, plan.spec, token, permit, Some(plan.generation));
@@ -199,7 +202,7 @@ impl Dispatcher {
                         plan.due_in.is_zero() && plan.spec.terms.prerequisites().is_empty();
                     if is_due && is_placed_here && !self.is_hosted(&plan.spec.handler) {
                         self.spilled.stored_at = now;
-                        if !self.leave_in_store(&plan.spec) {
+                        if !self.leave_in_store(now, &plan.spec) {
                             continue;
                         }
                     }
@@ -221,6 +224,14 @@ impl Dispatcher {
             }
         }
         self.add(now, entries);
+        without_space.into_iter().for_each(|entry| self.add_or_release(now, entry));
+    }
+}
+
+impl InsertPlan {
+    /// Returns `true` if space in the deque is reserved for the job.
+    pub(super) fn has_space(&self) -> bool {
+        self.claim && !self.starts.is_some_and(|starts| starts.is_urgent)
     }
 }
 

@@ -560,7 +560,7 @@ impl Model {
     fn check(&self) {
         let (it, plans) = (&self.it, || self.inserts.iter().flatten());
         assert_eq!((it.queued(), it.in_transit()), (self.queued(), self.in_transit()));
-        assert_eq!(it.reserved(), plans().filter(|plan| plan.claim).count());
+        assert_eq!(it.reserved(), plans().filter(|plan| plan.has_space()).count());
         assert_eq!(it.acquired(), self.acquired + self.claim.as_ref().map_or(0, |claim| claim.max));
         assert!(self.taken() <= self.config.capacity + self.readopted, "{} permits", self.taken());
         let is_started = |job: &JobId| {

@@ -125,6 +125,14 @@ impl Dispatcher {
         }
     }
 
+    /// Adds a job for which no space was reserved, or releases it if the deque is full.
+    pub(super) fn add_or_release(&mut self, now: Instant, entry: DequeEntry) {
+        match self.capacity.lacking(self.taken()) {
+            0 => self.add(now, vec![entry]),
+            _ => self.release(now, vec![(entry, ReleaseReason::NoRoom)]),
+        }
+    }
+
     /// Releases the job that `pop` chooses, if that frees space. Returns whether it did.
     pub(super) fn give_way(
         &mut self,
@@ -213,9 +221,11 @@ impl Dispatcher {
             // claim cannot take the job, the node wakes the peers with the same handlers.
             let claims_again = match reason {
                 ReleaseReason::Obstacle(obstacle) if obstacle.is_for_peers() => !self.closed,
-                ReleaseReason::Obstacle(_) | ReleaseReason::NoRoom => self.leave_in_store(&spec),
+                ReleaseReason::Obstacle(_) | ReleaseReason::NoRoom => {
+                    self.leave_in_store(now, &spec)
+                }
                 ReleaseReason::NoSlot => {
-                    self.leave_in_store(&spec);
+                    self.leave_in_store(now, &spec);
                     self.poller.changed(None);
                     self.give_up_permit(now, spec.priority);
                     false
@@ -229,8 +239,8 @@ impl Dispatcher {
 
     /// Remembers that a due job for this node is in the store. Returns `false` if an obstacle would
     /// make a claim skip the job for now. In that case, a claim is sent when the obstacle clears.
-    pub(super) fn leave_in_store(&mut self, job: &JobSpec) -> bool {
-        self.spilled.add(&job.tenant, job.priority);
+    pub(super) fn leave_in_store(&mut self, now: Instant, job: &JobSpec) -> bool {
+        self.spilled.add(now, &job.tenant, job.priority);
         self.obstacle(job, false) != Some(Obstacle::BlockedThread) && !self.deque.await_opening(job)
     }
 

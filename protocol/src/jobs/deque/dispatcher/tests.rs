@@ -1046,3 +1046,28 @@ fn job_of_an_idle_tenant_is_inserted_as_started_while_another_tenant_has_a_backl
     }
     assert_eq!(trace(&mut it), ["run 2 started urgent", "run 3 started urgent"]);
 }
+
+#[test]
+fn job_of_an_idle_tenant_starts_although_inserts_have_reserved_the_whole_deque() {
+    let mut it = new(newest_first(2));
+    set_pace(&mut it, ExecutorPace { slots: 4, ..ExecutorPace::default() });
+    planned(&mut it, 0, &[of(1, "loud"), of(2, "loud")]);
+    set_pace(&mut it, ExecutorPace { slots: 4, is_batching: true, ..ExecutorPace::default() });
+    let plans = planned(&mut it, 0, &[of(3, "quiet")]);
+    assert_eq!((starts(&plans), it.reserved()), (vec![true], 2));
+    inserted(&mut it, at_ms(0), plans, [Inserted::Claimed(FencingToken(1))]);
+    assert!(trace(&mut it).contains(&"release [3]".into()), "the store has not started the job");
+}
+
+#[test]
+fn tenant_stops_going_through_the_store_once_a_whole_round_had_no_job_of_it() {
+    for (priority, is_claimed) in [(0, true), (1, false)] {
+        let mut it = new(newest_first(64));
+        it.leave_in_store(at_ms(0), &of(1, "quiet"));
+        it.handle(at_ms(1), Input::Nudged(Nudge::now(0)));
+        assert_eq!(trace(&mut it), ["claim 16"]);
+        let job = |n: u64| claimed(JobSpec { priority, ..of(10 + n, "loud") }, 1);
+        answer(&mut it, at_ms(2), (0..16).map(job));
+        assert_eq!(planned(&mut it, 3, &[of(2, "quiet")])[0].claim, is_claimed);
+    }
+}

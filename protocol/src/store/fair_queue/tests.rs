@@ -1,0 +1,98 @@
+//! Counts the batches and units that requests wait for.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::fair::bounds::TENANT_ACTIVE_FOR;
+
+/// Each request is the number of its tenant. Number 0 stands for no tenant.
+type Queue = FairQueue<usize>;
+
+const NOW: Instant = Instant::ZERO;
+
+fn tenant(n: usize) -> Option<Tenant> {
+    (n > 0).then(|| Tenant::new(format!("t{n}")).unwrap())
+}
+
+fn push(it: &mut Queue, of: usize, requests: usize, units: usize) {
+    (0..requests).for_each(|_| it.push(NOW, tenant(of), units, of));
+}
+
+#[test]
+fn batches_are_small_only_while_another_tenant_is_active() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 3 * BATCH_UNITS_MAX, 1);
+    assert_eq!(it.take(NOW, usize::MAX).len(), BATCH_UNITS_MAX);
+    push(&mut it, 2, 1, 1);
+    assert_eq!(it.take(NOW, usize::MAX), [2]);
+    assert_eq!(it.take(NOW, usize::MAX).len(), SHARED_BATCH_UNITS);
+    assert_eq!(it.take(NOW + TENANT_ACTIVE_FOR, usize::MAX).len(), BATCH_UNITS_MAX);
+}
+
+#[test]
+fn quiet_tenant_alternates_with_any_number_of_floods_of_any_size() {
+    for (floods, units) in [(1, 1), (1, 4), (1, 100), (3, 200), (20, 1_000)] {
+        let mut it = Queue::default();
+        (1..=floods).for_each(|of| push(&mut it, of, 10_000 / units, units));
+        push(&mut it, 99, 1, 1);
+        for _ in 0..5 {
+            assert_eq!(it.take(NOW, usize::MAX), [99]);
+            let len = it.take(NOW, usize::MAX).len();
+            assert!((1..=floods * SHARED_BATCH_UNITS.div_ceil(units)).contains(&len), "{len}");
+            push(&mut it, 99, 1, 1);
+        }
+    }
+}
+
+#[test]
+fn endless_stream_of_quiet_tenants_starves_no_large_request() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 1, 1_000);
+    let is_served = (2..4).any(|of| {
+        push(&mut it, of, 1, 1);
+        it.take(NOW, usize::MAX).contains(&1)
+    });
+    assert!(is_served);
+}
+
+#[test]
+fn busy_tenants_get_equal_units_whatever_the_size_of_their_requests() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 100, 100);
+    push(&mut it, 2, 10_000, 1);
+    let served: Vec<_> = (0..20).flat_map(|_| it.take(NOW, usize::MAX)).collect();
+    let [large, small] = [1, 2].map(|of| served.iter().filter(|it| **it == of).count());
+    assert!(large > 10 && (100 * large).abs_diff(small) <= 100, "{large} and {small}");
+}
+
+#[test]
+fn short_queue_is_one_batch() {
+    let mut it = Queue::default();
+    [1, 2, 0].into_iter().for_each(|of| push(&mut it, of, 1, QUIET_UNITS_MAX));
+    assert_eq!(it.take(NOW, usize::MAX), [1, 2, 0]);
+}
+
+proptest! {
+    #[test]
+    fn request_leaves_once_and_overtakes_only_if_it_has_a_tenant_of_its_own(
+        steps in prop::collection::vec((0..6_usize, prop_oneof![1..8_usize, 1..400_usize], 0..20_u32), 1..200),
+    ) {
+        let (mut it, mut now) = (FairQueue::default(), NOW);
+        let (mut sent, mut served) = (0, Vec::new());
+        for (of, units, pause) in steps {
+            now = now + TENANT_ACTIVE_FOR * u32::from(pause == 0);
+            if of < 4 {
+                it.push(now, tenant(of), units, (sent, of));
+                sent += 1;
+            } else {
+                served.extend(it.take(now, units));
+            }
+        }
+        (0..sent).for_each(|_| served.extend(it.take(now, 1)));
+        prop_assert_eq!((served.len(), it.units(), it.accounts.tenants.len()), (sent, 0, 0));
+        for (at, (number, of)) in served.iter().enumerate() {
+            let mut overtaken = served[at..].iter().filter(|other| other.0 < *number);
+            prop_assert!(overtaken.all(|other| *of != 0 && other.1 != *of));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Counts what a busy tenant commits while a quiet tenant waits for one job or one actor call.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, join_all, select};
+use meshwork::prelude::*;
+use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
+use meshwork_test_support::stores::SERVER;
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+
+use super::fixtures::database;
+
+#[derive(Serialize, Deserialize)]
+enum Work {
+    Nothing,
+    Steps,
+    Output,
+    LargeResult,
+}
+
+impl Job for Work {
+    const NAME: &'static str = "work";
+    type Output = String;
+}
+
+async fn work(job: Work, cx: FlowContext) -> Result<String, JobError> {
+    match job {
+        Work::Nothing => {}
+        Work::Steps => {
+            for n in 0..5 {
+                cx.step(n.to_string(), async |_| Ok("x".repeat(100_000))).await?;
+            }
+        }
+        Work::Output => {
+            cx.step("emit", async |step| {
+                for _ in 0..50 {
+                    step.emit(&"x".repeat(10_000)).await?;
+                }
+                Ok(())
+            })
+            .await?;
+        }
+        Work::LargeResult => return Ok("x".repeat(200_000)),
+    }
+    Ok(String::new())
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Document(u64, String);
+
+impl DurableActor for Document {
+    const NAME: &'static str = "document";
+}
+
+/// Gives a document a body of this many bytes.
+#[derive(Serialize, Deserialize)]
+struct Edit(usize);
+
+impl Job for Edit {
+    const NAME: &'static str = "edit";
+    type Output = ();
+}
+
+impl Handles<Edit> for Document {
+    async fn handle(&mut self, edit: Edit, _: &mut DurableContext<Self>) -> Result<(), JobError> {
+        *self = Self(self.0 + 1, "x".repeat(edit.0));
+        Ok(())
+    }
+}
+
+/// The writes that a flood consists of.
+struct Writes {
+    /// The event of a trigger.
+    event: &'static str,
+    /// The column whose KiB count as further units.
+    text: &'static str,
+}
+
+/// Logs the units of these writes. Each of their commits is slowed down, so that the flood queues up.
+fn log(Writes { event, text }: &Writes) -> String {
+    format!(
+        "CREATE TABLE public.written (units integer);
+        CREATE FUNCTION public.log() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO public.written VALUES (1 + coalesce(octet_length(NEW.{text}), 0) / 1024);
+            IF current_setting('test.has_slept', true) IS DISTINCT FROM 'on' THEN
+                PERFORM set_config('test.has_slept', 'on', true), pg_sleep(0.05);
+            END IF;
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER log AFTER {event} FOR EACH ROW EXECUTE FUNCTION public.log()"
+    )
+}
+
+/// Lets `callers` repeat `flood`. Returns the median of the units that are committed during `probe`.
+async fn units_ahead(
+    writes: Writes,
+    callers: usize,
+    flood: impl AsyncFn(&Mesh, usize),
+    probe: impl AsyncFn(&Mesh),
+) -> usize {
+    let url = SERVER.url(&database(&SERVER));
+    let node = Mesh::on(Store::postgres(&url).unwrap()).slots(64).job(work);
+    let node = node.actor::<Document, Edit>().start().await.unwrap();
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    client.batch_execute(&log(&writes)).await.unwrap();
+    let written = async || {
+        let sum = client.query_one("SELECT coalesce(sum(units), 0) FROM written", &[]).await;
+        sum.unwrap().get::<_, i64>(0) as usize
+    };
+    // From now on, the node knows of both tenants.
+    probe(&node).await;
+    let caller = async |n| {
+        for _ in 0..1_000 {
+            flood(&node, n).await;
+        }
+    };
+    let probes = pin!(async {
+        eventually("the flood has begun", async || written().await > 4 * SHARED_BATCH_UNITS).await;
+        let mut units = Vec::new();
+        for _ in 0..7 {
+            let before = written().await;
+            probe(&node).await;
+            units.push(written().await - before);
+        }
+        units
+    });
+    let Either::Left((mut units, _)) = select(probes, join_all((0..callers).map(caller))).await
+    else {
+        panic!("the flood has ended before the probes");
+    };
+    node.shutdown(Duration::ZERO).await;
+    units.sort_unstable();
+    println!("units during each probe: {units:?}");
+    units[3]
+}
+
+async fn job(node: &Mesh, tenant: &str, work: Work) {
+    node.call(Enqueue::new(&work).tenant(tenant)).await.unwrap();
+}
+
+async fn quiet_job(node: &Mesh) {
+    job(node, "quiet", Work::Nothing).await;
+}
+
+async fn edit(node: &Mesh, tenant: &str, key: usize, bytes: usize) {
+    node.call(Document::message(&key.to_string(), &Edit(bytes)).tenant(tenant)).await.unwrap();
+}
+
+/// The largest batch of these floods: one request with a full chunk of output.
+const BATCH: usize = 300;
+
+/// A job takes at most three commits, and each waits for one batch.
+const AHEAD_OF_JOB: usize = 3 * BATCH;
+
+const JOB_UPDATES: Writes = Writes { event: "UPDATE ON meshwork.job_states", text: "result" };
+
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_an_import() {
+    let import = async |node: &Mesh, _| {
+        let jobs = (0..1_000).map(|_| Enqueue::new(&Work::Nothing).tenant("busy"));
+        node.enqueue_all(jobs).await.unwrap();
+    };
+    assert!(units_ahead(JOB_UPDATES, 1, import, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_large_results() {
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::LargeResult).await;
+    assert!(units_ahead(JOB_UPDATES, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    assert!(units_ahead(writes, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_output() {
+    let writes = Writes { event: "INSERT ON meshwork.output", text: "body" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Output).await;
+    assert!(units_ahead(writes, 16, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_call_waits_for_few_batches_of_many_calls_or_large_states() {
+    for (callers, bytes) in [(400, 3_000), (32, 200_000)] {
+        let writes = Writes { event: "INSERT OR UPDATE ON meshwork.states", text: "record" };
+        let flood = async |node: &Mesh, key| edit(node, "busy", key, bytes).await;
+        let probe = async |node: &Mesh| edit(node, "quiet", 0, 0).await;
+        assert!(units_ahead(writes, callers, flood, probe).await <= 2 * BATCH, "{bytes} bytes");
+    }
+}
