@@ -109,14 +109,13 @@ fn doctor_prints_the_version_of_an_outdated_schema() {
 
 #[test]
 #[cfg(unix)]
-fn file_that_is_named_like_a_url_opens_but_is_never_created() {
+fn node_creates_and_reopens_a_file_that_is_named_like_a_url_and_warns() {
     let sandbox = Sandbox::default();
-    for name in ["sqlite:app.db", "sqlite::memory:"] {
-        let refusal = String::from_utf8(sandbox.run(&["migrate", "--db", name]).stderr).unwrap();
-        assert!(refusal.contains("not as a URL") && !sandbox.path(name).exists(), "{refusal}");
-
-        fs::write(sandbox.path(name), fs::read(store_file("sqlite-9.db")).unwrap()).unwrap();
-        sandbox.json(&["migrate", "--db", name, "--json"]);
-        assert!(sandbox.json(&["jobs", "--db", name, "--json"]).len() > 1, "{name}");
+    for name in ["sqlite:app.db", "sqlite:app.db", "sqlite::memory:"] {
+        let node =
+            sandbox.run(&["node", "--id=a", "--bind=127.0.0.1:0", "--until-idle", "--db", name]);
+        let log = String::from_utf8(node.stderr).unwrap();
+        assert!(node.status.success() && sandbox.path(name).exists(), "{log}");
+        assert!(log.contains("is taken as a file name"), "{log}");
     }
 }

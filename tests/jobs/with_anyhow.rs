@@ -87,9 +87,6 @@ fn invalid_store_is_a_typed_error_without_the_password() {
         ("", ParseStoreError::Empty),
         ("${DATABASE_URL}", ParseStoreError::UnexpandedVariable),
         ("sqlite://jobs.db", ParseStoreError::SqliteUrl),
-        ("sqlite:app.db?mode=rwc", ParseStoreError::SqliteUrl),
-        ("sqlite::memory:", ParseStoreError::SqliteUrl),
-        ("file:app.db", ParseStoreError::SqliteUrl),
         ("mysql://app:secret@localhost/app", ParseStoreError::UnsupportedScheme("mysql".into())),
         ("app:secret@localhost/app", ParseStoreError::Malformed),
     ] {
@@ -108,5 +105,13 @@ fn debug_output_of_a_store_omits_the_password() {
     ] {
         let shown = format!("{:?}", Store::parse(text).unwrap());
         assert!(shown.contains("shop") && !shown.contains("secret"), "{shown}");
+    }
+}
+
+#[test]
+fn short_sqlite_url_is_refused_by_parse_but_is_a_file_name_for_from_str() {
+    for text in ["sqlite:app.db?mode=rwc", "sqlite::memory:", "file:app.db"] {
+        assert_eq!(Store::parse(text).unwrap_err(), ParseStoreError::SqliteUrl);
+        assert_eq!(format!("{:?}", text.parse::<Store>().unwrap()), format!("Store({text:?})"));
     }
 }

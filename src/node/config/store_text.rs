@@ -60,17 +60,25 @@ impl Store {
     /// }
     /// ```
     pub fn parse(text: &str) -> Result<Self, ParseStoreError> {
+        if Self::is_sqlite_url(text) && !std::path::Path::new(text).exists() {
+            return Err(ParseStoreError::SqliteUrl);
+        }
+        Self::parse_leniently(text)
+    }
+
+    /// Returns `true` if a driver would read `text` as a URL, which needs no slashes.
+    pub(crate) fn is_sqlite_url(text: &str) -> bool {
+        matches!(text.split_once(':'), Some(("sqlite" | "sqlite3" | "file", _)))
+    }
+
+    /// Takes a SQLite URL without slashes as a file name.
+    fn parse_leniently(text: &str) -> Result<Self, ParseStoreError> {
         #[cfg(feature = "postgres-no-provider")]
         if is_connection_string(text) {
             return Ok(Self::postgres(text)?);
         }
-        let exists = || std::path::Path::new(text).exists();
-        if has_placeholder(text) && !exists() {
+        if has_placeholder(text) && !std::path::Path::new(text).exists() {
             return Err(ParseStoreError::UnexpandedVariable);
-        }
-        // Drivers also accept these URLs without slashes, as in `sqlite:app.db`.
-        if matches!(text.split_once(':'), Some(("sqlite" | "sqlite3" | "file", _))) && !exists() {
-            return Err(ParseStoreError::SqliteUrl);
         }
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // Do not treat a malformed connection string as a path. Its password would appear in the
@@ -94,12 +102,13 @@ impl Store {
     }
 }
 
-/// Parses like [`Store::parse`], but returns only the error's message.
+/// Parses like [`Store::parse`], but returns only the error's message, and always takes text such as
+/// `sqlite:app.db` as a file name.
 impl std::str::FromStr for Store {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text).map_err(|error| error.to_string())
+        Self::parse_leniently(text).map_err(|error| error.to_string())
     }
 }
 

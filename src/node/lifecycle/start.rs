@@ -150,6 +150,14 @@ pub(crate) async fn open(
                     "the linked SQLite can lose commits",
                 );
             }
+            if Store::is_sqlite_url(&path.to_string_lossy()) {
+                tracing::warn!(
+                    path = %path.display(),
+                    runbook = "docs/RUNBOOK.md#sqlite-url",
+                    "the store looks like a URL, but is taken as a file name; stop the nodes, rename \
+                     the file and its -wal file, and give the plain path",
+                );
+            }
             let (path, mut options) = (path.clone(), options.clone());
             // A longer wait for other writers could make the lease expire.
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
