@@ -10,11 +10,6 @@ pub const NOTES_BYTES_MAX: usize = 4 << 20;
 /// wait, the cost of a suspension is negligible.
 pub const RESIDENCY: Duration = Duration::from_millis(100);
 
-/// How long the suspension of a sleeping flow is delayed while another branch awaits something
-/// outside a step. The delay must be bounded, because that branch might be waiting for the code
-/// after the sleep.
-pub const SUSPEND_GRACE: Duration = Duration::from_secs(30);
-
 /// How long suspension is delayed if a combinator such as `FuturesUnordered` hides what the
 /// branches await. A hidden branch might be awaiting something outside a step. The delay is short,
 /// because most large joins have no such branch.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bounds::{HIDDEN_GRACE, RESIDENCY, SUSPEND_GRACE, WAIT_POLL_EVERY};
+use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
 use crate::encoding::Suspension;
 use crate::sorted::{SortedMap, SortedSet};
@@ -16,6 +16,11 @@ use crate::time::Instant;
 /// An attempt that has lasted this long is suspended at its next wait. That way, a paused queue or
 /// a new limit affects even a flow that is always busy.
 const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
+
+/// How long the suspension of a sleeping flow is delayed while another branch awaits something
+/// outside a step. The delay must be bounded, because that branch might be waiting for the code
+/// after the sleep.
+const SUSPEND_GRACE: Duration = Duration::from_secs(30);
 
 /// The rank of a step that has nothing to replay. A *rank* is a position in the replay order, so
 /// such a step comes last.

@@ -84,13 +84,6 @@ pub enum StepError {
          the timeout of the step or the wait instead, or select it against FlowContext::sleep"
     )]
     Dropped(String),
-    /// A suspension would drop a future that is not a step. The value describes the suspension.
-    #[error(
-        "the handler awaits a timer or another future outside its steps while it is {0}; use the \
-         timeout of the step or the wait instead of tokio::time::timeout, and buffer_unordered \
-         instead of a semaphore, and await anything else in a step"
-    )]
-    OutsideAwait(String),
     /// A replay of unchanged code has taken another path.
     #[error(
         "a replay did not reach the stored step `{0}`, so the handler depends on something like \

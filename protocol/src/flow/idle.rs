@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::bounds::RESIDENCY;
 use super::branches::{Branches, OutsideAwaits};
-use super::error::StepError;
-use super::journal::{Fault, FlowStop, Journal};
+use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
 use crate::time::Instant;
 
@@ -97,29 +96,6 @@ impl Branches {
         // Cap the delay, so that the branch that the timeout interrupted does not have to wait for
         // the end of a long sleep.
         Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) })
-    }
-}
-
-impl Journal {
-    /// Returns the outcome that [suspends](Branches::suspend) a declared flow.
-    ///
-    /// Returns `None` and stops the flow if that would drop a future outside its steps. A timer
-    /// would otherwise restart with every replay, and never fire.
-    pub fn suspend_declared(
-        &mut self,
-        now: Instant,
-        store_now: Instant,
-        mut idle: Idle,
-    ) -> Option<AttemptEnd> {
-        if idle.outside_awaits == OutsideAwaits::Hidden {
-            idle.outside_awaits = OutsideAwaits::Absent;
-        }
-        if let (end, OutsideAwaits::Absent) = self.branches.suspend(now, store_now, idle) {
-            return Some(end);
-        }
-        let (reason, _) = self.suspension(store_now).unwrap_or_default();
-        self.stop(FlowStop::Fault(Fault::Mistake, StepError::OutsideAwait(reason).to_string()));
-        None
     }
 }
 

@@ -14,7 +14,7 @@ use actix_rt::time::timeout;
 use futures_util::future::maybe_done;
 use meshwork_actors::jobs::messages::SlotsHandle;
 use meshwork_actors::runtime::throttle::Throttle;
-use meshwork_protocol::flow::bounds::{HIDDEN_GRACE, RESIDENCY, SUSPEND_GRACE};
+use meshwork_protocol::flow::bounds::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::flow::{BranchAction, Idle, OutsideAwaits, ResidencyPlan};
 use meshwork_protocol::time::Instant;
 
@@ -180,13 +180,10 @@ impl Supervisor<'_> {
             let idle = Idle { outside_awaits, limit, is_stopping, has_hints };
             (idle, flow.journal.branches.stay(flow.now(), idle))
         };
-        if let Some(stay) = stay.as_mut().filter(|_| is_under_test(cx)) {
-            // Grace periods pass in real time, so tests get shorter ones.
-            stay.timeout = stay.timeout.saturating_sub(match outside_awaits {
-                OutsideAwaits::Hidden => HIDDEN_GRACE - RESIDENCY,
-                OutsideAwaits::Present if state::is_declared(cx) => SUSPEND_GRACE - HIDDEN_GRACE,
-                _ => Duration::ZERO,
-            });
+        if let Some(stay) =
+            stay.as_mut().filter(|_| outside_awaits == OutsideAwaits::Hidden && is_under_test(cx))
+        {
+            stay.timeout = stay.timeout.saturating_sub(HIDDEN_GRACE - RESIDENCY);
         }
         let goes_on = match stay.filter(|it| !it.timeout.is_zero()) {
             Some(stay) => self.linger(stay).await,
@@ -263,14 +260,14 @@ impl Supervisor<'_> {
         timeout(first, event).await.is_ok() || limit != Some(first)
     }
 
-    fn suspend(&self, idle: Idle) {
+    fn suspend(&self, mut idle: Idle) {
         let flow = &mut *flow(self.cx);
-        let (now, store_now) = (flow.now(), store_now(self.cx, flow));
-        if flow.journal.is_declared() {
-            flow.verdict = flow.journal.suspend_declared(now, store_now, idle);
-            return;
+        if idle.outside_awaits == OutsideAwaits::Hidden && flow.journal.is_declared() {
+            // A declared flow does nothing outside its steps, so a mere possibility needs no warning.
+            idle.outside_awaits = OutsideAwaits::Absent;
         }
-        let (end, dropped) = flow.journal.branches.suspend(now, store_now, idle);
+        let (end, dropped) =
+            flow.journal.branches.suspend(flow.now(), store_now(self.cx, flow), idle);
         flow.verdict = Some(end);
         warn_of(dropped);
     }

@@ -33,7 +33,6 @@ async fn make(mistake: &str, cx: &FlowContext, job: &JobContext) {
             _ = tokio::time::timeout(Duration::from_millis(200), cx.receive::<Paid>("y", HOUR))
                 .await;
         }
-        "awaits a timer" => _ = tokio::time::timeout(HOUR, cx.receive::<Paid>("y", 9 * HOUR)).await,
         "outside its steps for" => pending().await,
         _ => unreachable!(),
     }
@@ -56,7 +55,6 @@ async fn mistake_halts_a_flow_without_compensations_until_it_is_fixed() {
         "unique key",
         "another job type",
         "dropped by a timer",
-        "awaits a timer",
         "outside its steps for",
     ] {
         let handler = move |Flow, cx: FlowContext, job: JobContext, log: Data<Log>| async move {

@@ -18,7 +18,7 @@ use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::encoding::FatalMistake;
 use meshwork_protocol::flow::bounds::DROPPED_TRY_GRACE;
-use meshwork_protocol::flow::{Fault, FlowStop, OutsideAwaits, StepError};
+use meshwork_protocol::flow::{Fault, FlowStop, StepError};
 use tokio::task::coop::unconstrained;
 
 use super::requests::{AnyResult, REQUESTS, Request, Requests, Role, erase, restore};
@@ -233,11 +233,7 @@ impl<'a> Engine<'a> {
             .values_mut()
             .filter_map(|it| it.waker.take_if(|waker| !self.flag.is(waker)))
             .collect();
-        let mut found = probe.outside_awaits(steps);
-        if self.requests.borrow().is_continuing {
-            // The withdrawn waits stay pending, and would count as futures outside the steps.
-            found = OutsideAwaits::Absent;
-        }
+        let found = probe.outside_awaits(steps);
         flow(self.cx).outside_awaits = Some(found);
         polling::scope(false, || self.turn(Cause::Outside));
     }
