@@ -182,6 +182,8 @@ pub struct Journal {
     frontier: Option<usize>,
     /// The waits that the handler has reached in this attempt, without getting their answers.
     unseen: SortedSet<Arc<str>>,
+    /// The deadlines that nodes have stored because they could not decode the flow.
+    undecodable_deadlines: Vec<Arc<str>>,
     unsent: UnsentNotes,
     /// Set for a declared flow, which does not use `inference`.
     declared: Option<Declared>,
@@ -222,6 +224,7 @@ impl Journal {
             frontier: failures().map(|it| it.position).max(),
             is_behind: false,
             unseen: SortedSet::new(),
+            undecodable_deadlines: Vec::new(),
             unsent: UnsentNotes::after(&flow.steps),
             declared: None,
             was_declared: flow.is_declared,
@@ -242,7 +245,9 @@ impl Journal {
             (journal.version, journal.has_new_version) = (version, true);
         }
         for (position, step) in flow.steps.into_iter().enumerate() {
-            if !is_internal(&step) && !is_deadline(&step) {
+            if is_deadline(&step) {
+                journal.undecodable_deadlines.push(step.name);
+            } else if !is_internal(&step) {
                 journal.bytes += step.result.as_deref().map_or(0, counted_bytes);
                 journal.unreplayed.extend(journal.rank(&step, position));
                 journal.frontier = journal.frontier.max(Some(position));

@@ -234,3 +234,18 @@ fn run_keeps_its_inherited_version_after_a_crash_in_its_first_step() {
     let steps = Vec::from_iter(notes(it));
     assert_eq!(Journal::new(StoredFlow { steps, ..flow }, 2).version, 1);
 }
+
+#[test]
+fn backoff_deletes_the_deadline_of_a_node_that_could_not_decode_the_flow() {
+    let deadline = StepRecord::new("(undecodable at step 0)".into(), 1, 0, None, Some(0));
+    let it = &mut journal(vec![deadline.clone()]);
+    it.declare();
+    begin(it, "ship").unwrap();
+    let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
+    let rule = RetryRule { max_attempts: 3, policy: Default::default() };
+    let failure = StepFailure { kind: FailureKind::Retry, ..declined() };
+    let AfterTry::BackOff(request, _) = it.end_try(claim, "ship", rule, failure) else {
+        panic!("the step has attempts left");
+    };
+    assert_eq!(request.forgets, [deadline.name]);
+}

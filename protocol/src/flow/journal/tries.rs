@@ -90,7 +90,9 @@ impl Journal {
         }
         let serial = self.history.backoffs.get(name).map_or(0, |it| it.state.serial + 1);
         let state = RetryState { step: name.into(), serial, run: self.run, failures, error };
-        let request = state.request(claim, delay);
+        let mut request = state.request(claim, delay);
+        // This node can run the flow, so the next node that cannot must pass it on again.
+        request.forgets.append(&mut self.undecodable_deadlines);
         let stored = StoredBackoff { state, left: Duration::ZERO, position: 0, is_current: true };
         self.history.backoffs.insert(name.into(), stored);
         AfterTry::BackOff(request.into(), delay)
