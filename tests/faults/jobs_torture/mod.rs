@@ -28,6 +28,7 @@
 //!   once. A separate test kills a node at each point inside and between the steps.
 //! - Each flow received its signals once and in order, changed a durable actor once, and was undone once
 //!   unless it succeeded.
+//! - A session and its successors received each message once and in order.
 //!
 //! `MESHWORK_TORTURE_S` sets the duration of each part on each database (5 s by default). The
 //! second part lasts at least until every fault has occurred. `MESHWORK_SEED` sets the order of the

@@ -34,7 +34,7 @@ pub struct StoredFlow {
     /// Until that run has begun, it is the version of the previous run.
     pub version: u32,
     /// Whether a handler that takes a `FlowContext` has stored a step in any run. No other handler
-    /// may resume the flow.
+    /// may resume the flow, until a rewind has left no step.
     pub is_declared: bool,
     /// Whether a compensation is registered and not yet enqueued.
     pub has_compensations: bool,

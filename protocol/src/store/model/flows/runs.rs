@@ -127,7 +127,9 @@ impl Apply<Rewind> for JobTable {
         }
         let discarded = self.change(seq, |row| {
             row.run += 1;
-            row.steps.split_off(&m.from)
+            let discarded = row.steps.split_off(&m.from);
+            row.is_declared &= !row.steps.is_empty();
+            discarded
         });
         self.discard(now, seq, discarded.unwrap_or_default());
         self.nudge_for(Some(seq));

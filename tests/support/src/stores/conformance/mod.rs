@@ -289,6 +289,7 @@ cases! {
         flow_events_are_listed_in_order_with_wall_clock_times,
     }
     runs {
+        flow_stays_declared_until_a_rewind_leaves_no_step,
         mail_wakes_a_failed_flow_only_if_it_is_declared_and_not_halted,
         every_kind_of_step_can_mark_its_flow_as_declared_for_all_runs,
         continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps,

@@ -370,3 +370,15 @@ pub(super) async fn mail_wakes_a_failed_flow_only_if_it_is_declared_and_not_halt
     }
     assert_eq!(run(&t, &a).await, [id(4)]);
 }
+
+pub(super) async fn flow_stays_declared_until_a_rewind_leaves_no_step(t: Subject) {
+    running(&t).await;
+    for name in ["a", "b"] {
+        ask(&t.store, SaveStep { declares: true, ..step(claim(1, 1), name) }).await.unwrap();
+    }
+    snooze(&t, claim(1, 1)).await;
+    for (run, from, is_declared) in [(1, "b", true), (2, "a", false)] {
+        assert_eq!(rewind(&t, 1, run, from).await, Rewound::Done);
+        assert_eq!(flow(&t).await.is_declared, is_declared);
+    }
+}

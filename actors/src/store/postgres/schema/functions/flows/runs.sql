@@ -160,7 +160,9 @@ BEGIN
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = {DISCARDED_SOURCE}, payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 
-    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1 WHERE s.id = flow;
+    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1,
+        is_declared = CASE WHEN EXISTS (SELECT FROM meshwork.steps w WHERE w.job = flow) THEN s.is_declared END
+    WHERE s.id = flow;
     PERFORM meshwork.reschedule(flow, 1) WHERE NOT is_revived;
     followed := followed || flow;
 END $$;
