@@ -81,14 +81,7 @@ pub(super) async fn run(
     };
     let transaction = match begun {
         Ok(transaction) => transaction,
-        Err(error) => {
-            let mut end = not_started(at_most_once, error);
-            if let AttemptEnd::NotStarted { delay, .. } = &mut end {
-                // Back off in proportion to the length of the outage.
-                *delay += transactions.outage();
-            }
-            return end;
-        }
+        Err(error) => return not_started(at_most_once, error),
     };
     timed(limit, run_in(transaction, attempt, handler).map(Ok)).await
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, PgTransaction};
-use meshwork_actors::store::postgres::{PostgresOptions, migrate};
+use meshwork_actors::store::postgres::{PostgresOptions, Transactions, migrate};
 use meshwork_protocol::store::CountJobs;
 use meshwork_test_support::postgres::{PoolMode, Pooler};
-use meshwork_test_support::stores::{SERVER, register};
+use meshwork_test_support::stores::{SERVER, claim, register};
 use meshwork_test_support::wait::{LIMIT, eventually};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -217,4 +217,17 @@ async fn node_takes_transactional_jobs_only_while_it_has_a_connection_for_them()
     starved.shutdown(LIMIT).await;
     drop(starved);
     eventually("all connections close", async || role.sessions("true") == 0).await;
+}
+
+#[actix::test]
+async fn backoff_of_transactional_steps_grows_with_the_outage() {
+    let role = Role::with_limit(0).await;
+    let pool = Transactions::new(&PostgresOptions::new(&role.url()).unwrap()).unwrap();
+    assert_eq!(pool.outage(), Duration::ZERO);
+    let pause = Duration::from_millis(100);
+    for refusals in 1..=2 {
+        assert!(pool.begin_step(claim(1, 1), "book").await.is_err());
+        sleep(pause).await;
+        assert!(pool.outage() >= refusals * pause);
+    }
 }
