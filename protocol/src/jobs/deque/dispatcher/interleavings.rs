@@ -369,7 +369,7 @@ impl Model {
                 let free = self.free();
                 let plans = self.it.enqueue(self.now, 0, jobs.into_iter()).unwrap();
                 let (queued, claims) =
-                    (self.queued(), plans.iter().filter(|plan| plan.claim).count());
+                    (self.queued(), plans.iter().filter(|plan| plan.has_space()).count());
                 self.inserts.push(plans);
                 self.follow();
                 let gave_way = queued - self.queued();
