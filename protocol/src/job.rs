@@ -507,6 +507,11 @@ pub enum Disposition {
 }
 
 impl Disposition {
+    /// Returns the size of recording this, in the units that bound a commit.
+    pub fn units(&self) -> usize {
+        1 + self.text().len() / 1_024
+    }
+
     /// Returns the delay before the job runs again, or `None` if the job has finished.
     pub fn delay(&self) -> Option<Duration> {
         match self {

@@ -26,7 +26,7 @@ use meshwork_protocol::store::jobs::serial_chunks::{
 };
 use tokio::sync::watch;
 
-use crate::handler::steps::store::{StepStore, call_with_retries};
+use crate::handler::steps::store::{StepStore, call_for_tenant};
 
 /// The state shared by all serial chunks of a node.
 struct SerialChunks {
@@ -175,7 +175,11 @@ impl SerialChunks {
         // behind it.
         let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
         let (_, next) = store
-            .call(ReadSerialChunk { max, ..ReadSerialChunk::state(key) })
+            .read_turn
+            .call_for(
+                Some(own.tenant.clone()),
+                ReadSerialChunk { max, ..ReadSerialChunk::state(key) },
+            )
             .await
             .unwrap_or_default();
         let may_join = |job: &Arc<JobSpec>| {
@@ -212,7 +216,8 @@ impl SerialChunks {
                 .collect(),
             ..CommitSerialChunk::default()
         };
-        let Ok(Committed::Done { skipped }) = call_with_retries(&store.commit_turn, commit).await
+        let Ok(Committed::Done { skipped }) =
+            call_for_tenant(&store.commit_turn, Some(&own.tenant), commit).await
         else {
             return first;
         };

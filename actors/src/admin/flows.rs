@@ -45,7 +45,8 @@ impl Admin<'_> {
 
     async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {
         let to = post.to.clone();
-        let job = SignalError::check(self.store.call(post).await?, &to)?;
+        let posted = self.store.signal.call_for(to.tenant().cloned(), post).await?;
+        let job = SignalError::check(posted, &to)?;
         self.wake();
         Ok(job)
     }

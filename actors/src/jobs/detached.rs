@@ -66,9 +66,10 @@ impl Placer {
         let requests = checked_requests(batch)?;
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
         let jobs = requests.into_iter().map(|it| self.place(it)).collect::<Result<Vec<_>, _>>()?;
-        let inserted = match jobs.is_empty() {
+        let insert = Insert { owner: self.owner(), jobs };
+        let inserted = match insert.jobs.is_empty() {
             true => Vec::new(),
-            false => store.call(Insert { owner: self.owner(), jobs }).await?,
+            false => store.insert.call_for(insert.tenant(), insert).await?,
         };
         Ok(Tickets::new(
             ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect(),

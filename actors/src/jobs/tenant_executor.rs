@@ -322,15 +322,19 @@ impl Carrier for TenantExecutor {
                 let tenant = self.driver.machine().tenant_of(&serials);
                 let (start, me) =
                     (self.recipients.store.start.call_for(tenant, start), ctx.address());
-                let previous = self.last_start.take();
-                self.last_start = Some(spawn(async move {
+                let is_ordered = !self.driver.machine().are_urgent(&serials);
+                let previous = self.last_start.take_if(|_| is_ordered);
+                let reply = spawn(async move {
                     let answer = start.await;
                     if let Some(previous) = previous {
                         let _ = previous.await;
                     }
                     log_starts(&answer);
                     me.do_send(Answered(Input::of_starts(&serials, &answer)));
-                }));
+                });
+                if is_ordered {
+                    self.last_start = Some(reply);
+                }
             }
             Effect::Begin {
                 serial,

@@ -1,7 +1,7 @@
 //! Stores the output of all attempts on a node, one write at a time, and announces each stored
 //! chunk.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -182,6 +182,7 @@ async fn write(
             due.push_back(first);
         }
         due.extend(std::iter::from_fn(|| queued.try_recv().ok()));
+        interleave_tenants(&mut due);
         let (began, request) = (Instant::now(), next_request(&due));
         let is_full = request.chunks.len() < due.len();
         match append(&store, &due, &request).await {
@@ -196,6 +197,20 @@ async fn write(
             _ = timeout(WRITE_EVERY.saturating_sub(began.elapsed()), hurry.notified()).await;
         }
     }
+}
+
+/// Orders the attempts so that their tenants take turns. Each tenant's attempts keep their order.
+fn interleave_tenants(due: &mut VecDeque<Queued>) {
+    let (mut counts, mut rounds) = (HashMap::new(), Vec::<Vec<Queued>>::new());
+    for queued in due.drain(..) {
+        let round = counts.entry(queued.0.as_ref().map(|it| it.tenant.clone())).or_insert(0_usize);
+        match rounds.get_mut(*round) {
+            Some(round) => round.push(queued),
+            None => rounds.push(vec![queued]),
+        }
+        *round += 1;
+    }
+    due.extend(rounds.into_iter().flatten());
 }
 
 /// Builds a request with one chunk per queued attempt, in queue order, up to the size limit.

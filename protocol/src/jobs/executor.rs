@@ -303,6 +303,11 @@ impl Executor {
         sole_tenant(jobs.iter().filter_map(|it| self.jobs.get(it)).map(|it| &it.job.spec.tenant))
     }
 
+    /// Returns `true` if all of these jobs are urgent, so that they may run before earlier starts.
+    pub fn are_urgent(&self, jobs: &[Serial]) -> bool {
+        jobs.iter().all(|serial| self.jobs.get(serial).is_some_and(|it| it.is_urgent))
+    }
+
     /// Updates an audit: confirms the claims that this executor holds, and records the running
     /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
@@ -1177,14 +1182,16 @@ impl Executor {
         }
         let mut groups = SortedMap::<_, Vec<_>>::new();
         for serial in jobs {
-            let Some(TrackedJob { job, phase, .. }) = self.jobs.get(&serial) else { continue };
-            let tenant = &job.spec.tenant;
-            let (group, bytes) = match phase {
-                JobPhase::Recording { disposition, .. } => (Some(tenant), disposition.text().len()),
-                // Starts keep the order in which the dispatcher has interleaved their tenants.
-                _ => (None, 0),
+            let Some(held) = self.jobs.get(&serial) else { continue };
+            let tenant = &held.job.spec.tenant;
+            let (group, units) = match (&held.phase, held.chunk) {
+                (JobPhase::Recording { disposition, .. }, _) => (Some(tenant), disposition.units()),
+                // The jobs of a chunk start together.
+                (_, Some(chunk)) => (None, usize::from(chunk == serial)),
+                // Ordinary starts keep the order in which the dispatcher has interleaved tenants.
+                (_, None) => (held.is_urgent.then_some(tenant), 1),
             };
-            groups.entry(group).or_default().push((serial, tenant, 1 + bytes / 1_024));
+            groups.entry(group).or_default().push((serial, tenant, units));
         }
         groups.into_values().flat_map(parts::split).collect()
     }
@@ -1212,14 +1219,17 @@ impl Executor {
                 self.effects.push_back(Effect::Start { serials, generation, claims });
             }
         }
-        let held = ends.iter().filter_map(|serial| self.jobs.get(serial));
-        let unblocking = held.filter(|held| held.unblocks() && !self.closed);
-        if let Some(priority) = unblocking.map(|held| held.job.spec.priority).max() {
-            let completions = self.completions(ends, true);
+        let mut parts = self.parts(now, ends);
+        // One part travels with the next claim, which reaches the store after the other parts.
+        let unblocking = parts.iter().enumerate().flat_map(|(at, part)| {
+            let held = part.iter().filter_map(|serial| self.jobs.get(serial));
+            held.filter(|held| held.unblocks()).map(move |held| (held.job.spec.priority, at))
+        });
+        if let Some((priority, at)) = unblocking.max().filter(|_| !self.closed) {
+            let completions = self.completions(parts.remove(at), true);
             self.report(ExecutorReport::Handover { completions, priority });
-        } else {
-            self.parts(now, ends).into_iter().for_each(|part| self.finish(part));
         }
+        parts.into_iter().for_each(|part| self.finish(part));
     }
 }
 
@@ -1293,7 +1303,9 @@ impl Machine for Executor {
         match input {
             Input::Run(assignment) => self.run(now, assignment),
             Input::RunChunk(jobs) => self.run_chunk(now, jobs),
-            Input::Record(serials) => self.finish(serials),
+            Input::Record(serials) => {
+                self.parts(now, serials).into_iter().for_each(|part| self.finish(part));
+            }
             Input::Repaid(credits) => self.take_back_credits(credits),
             Input::StartAnswered { serial, may_run } => self.start_answered(now, serial, may_run),
             Input::StartFailed { serial } if !self.closed => {

@@ -23,7 +23,8 @@ use crate::time::Instant;
 /// The most units that a quiet tenant has queued. They take about as long as an empty commit.
 pub const QUIET_UNITS_MAX: usize = 16;
 
-/// A queue of more units than this is a backlog. A shorter one is not worth an additional commit.
+/// A queue of more units than this is a backlog. A shorter one keeps its order, and is not
+/// worth an additional commit.
 const BACKLOG_UNITS: usize = 3 * QUIET_UNITS_MAX;
 
 /// The requests that wait for one connection.
@@ -48,7 +49,7 @@ struct QueueAccounts {
     /// The queued units of each tenant that has any, and the `end` of its last request.
     tenants: HashMap<Tenant, (usize, u64)>,
     units: usize,
-    /// The virtual time: the `end` of the last request that left the queue in order.
+    /// The virtual time: it is at most the `end` of each queued request.
     served: u64,
     contention: Contention,
 }
@@ -56,12 +57,13 @@ struct QueueAccounts {
 impl QueueAccounts {
     /// Charges for a new request. `last_end` is that of the last request in the queue.
     fn add(&mut self, now: Instant, tenant: Option<Tenant>, units: usize, last_end: u64) -> Charge {
+        let has_backlog = self.units > BACKLOG_UNITS;
         self.units += units;
         let mut end = last_end + units as u64;
         if let Some(tenant) = &tenant {
             self.contention.note(now, tenant);
             let (queued, own_end) = self.tenants.entry(tenant.clone()).or_default();
-            if self.contention.is_shared(now) {
+            if has_backlog && self.contention.is_shared(now) {
                 end = self.served.max(*own_end) + units as u64;
             }
             (*queued, *own_end) = (*queued + units, end);
@@ -147,7 +149,10 @@ impl<T> FairQueue<T> {
             let end = self.waiting[0].0.end;
             // A large request may follow small ones, or a stream of those would starve it.
             let has_begun = self.accounts.served > served + QUIET_UNITS_MAX as u64;
-            if is_shared && has_begun && end > served + SHARED_BATCH_UNITS as u64 {
+            let share_end = served + SHARED_BATCH_UNITS as u64;
+            if is_shared && has_begun && end > share_end {
+                // The unused share brings the next request closer to its turn.
+                self.accounts.served = self.accounts.served.max(share_end);
                 break;
             }
             self.accounts.served = end;

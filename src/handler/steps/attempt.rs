@@ -166,7 +166,7 @@ async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
         return AttemptEnd::Cancelled;
     };
     let request = flow(cx).journal.continuation(cx.0.job.claim(), arguments);
-    match store.continue_flow(request).await {
+    match store.continue_flow(&cx.0.job.spec.tenant, request).await {
         Ok(Continued::Done) => AttemptEnd::Continued,
         Ok(Continued::Cancelled) => AttemptEnd::Cancelled,
         Ok(Continued::NotOwner) => {

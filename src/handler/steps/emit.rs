@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::running::refusal;
 use super::scope::StepScope;
 use super::state::{flow, is_declared};
-use super::store::{StepStore, call_with_retries};
+use super::store::{StepStore, call_for_tenant};
 use crate::handler::{JobContext, JobError};
 
 impl JobContext {
@@ -166,7 +166,7 @@ pub(super) async fn resume(cx: &JobContext) -> StoreResult<()> {
     let fresh_run = flow(cx).journal.fresh_run;
     writer
         .load(cx.id(), fresh_run, async |read: ReadOutput| {
-            call_with_retries(&store.read_output, read).await
+            call_for_tenant(&store.read_output, Some(&cx.0.job.spec.tenant), read).await
         })
         .await?;
     let output = cx.0.steps.output.get_or_init(|| appender.open(&cx.0.job, writer));

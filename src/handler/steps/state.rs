@@ -89,7 +89,13 @@ pub(super) fn write(cx: &JobContext, flow: &mut FlowState, mut step: SaveStep) -
     let write = async move {
         let since = Clock.now();
         let saved = match &node {
-            Some(node) if step.may_claim() => call_with_retries(&node.deque, step).await,
+            // The deque queues the step under the tenant of its children.
+            Some(node)
+                if step.may_claim()
+                    && step.jobs.iter().all(|it| it.spec.tenant == job.spec.tenant) =>
+            {
+                call_with_retries(&node.deque, step).await
+            }
             _ => store.save(&job, step).await,
         };
         if let Some(node) = node {

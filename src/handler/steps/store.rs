@@ -122,9 +122,13 @@ impl StepStore {
         }
     }
 
-    pub(super) async fn continue_flow(&self, request: Continue) -> StoreResult<Continued> {
+    pub(super) async fn continue_flow(
+        &self,
+        tenant: &Tenant,
+        request: Continue,
+    ) -> StoreResult<Continued> {
         match self {
-            Self::Node(store) => call_with_retries(&store.continue_flow, request).await,
+            Self::Node(store) => call_for_tenant(&store.continue_flow, Some(tenant), request).await,
             Self::Test(flow) => {
                 let (flow, run) = (&mut *lock(flow), request.run + 1);
                 (flow.run, flow.fresh_run, flow.steps) = (run, run, Vec::new());
@@ -133,10 +137,14 @@ impl StepStore {
         }
     }
 
-    pub(super) async fn signal(&self, post: PostSignal) -> Result<(), SignalError> {
+    pub(super) async fn signal(
+        &self,
+        sender: &Tenant,
+        post: PostSignal,
+    ) -> Result<(), SignalError> {
         let Self::Node(store) = self else { return Err(no_mailbox().into()) };
-        SignalError::check(call_with_retries(&store.signal, post.clone()).await?, &post.to)
-            .map(drop)
+        let posted = call_for_tenant(&store.signal, Some(sender), post.clone()).await?;
+        SignalError::check(posted, &post.to).map(drop)
     }
 }
 
@@ -156,7 +164,8 @@ pub(crate) async fn call_with_retries<R: StoreRequest + Clone>(
     call_for_tenant(store, None, request).await
 }
 
-async fn call_for_tenant<R: StoreRequest + Clone>(
+/// Like [`call_with_retries`], for a request that the store queues under `tenant`.
+pub(crate) async fn call_for_tenant<R: StoreRequest + Clone>(
     store: &StoreRecipient<R>,
     tenant: Option<&Tenant>,
     request: R,

@@ -565,7 +565,7 @@ impl JobContext {
         let signal =
             signal.or_id(&format!("{} {name}", self.run_id(self.run()))).or_tenant(self.tenant());
         let post = signal.into_post().map_err(|error| refusal(self, error))?;
-        let is_sent = match StepStore::of_job(self)?.signal(post).await {
+        let is_sent = match StepStore::of_job(self)?.signal(&self.0.job.spec.tenant, post).await {
             Ok(()) => true,
             Err(SignalError::NoSuchJob(_) | SignalError::Finished(_)) => false,
             Err(SignalError::Store(error)) => return step.fault(Fault::Store, error).await,

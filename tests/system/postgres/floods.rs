@@ -173,6 +173,15 @@ async fn quiet_job_waits_for_few_batches_of_large_results() {
 }
 
 #[actix::test]
+async fn quiet_job_is_not_recorded_with_the_large_results_of_serial_jobs() {
+    let flood = async |node: &Mesh, key: usize| {
+        let job = Enqueue::new(&Work::LargeResult).tenant("busy").serial(key.to_string());
+        node.call(job).await.unwrap();
+    };
+    assert!(units_ahead(JOB_UPDATES, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
 async fn quiet_job_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;

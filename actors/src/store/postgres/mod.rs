@@ -238,7 +238,7 @@ macro_rules! changes {
 changes! {
     Start: |m| m.claims.len(),
     Unstart: |m| m.claims.len(),
-    Finish: |m| m.ended.iter().map(|ended| 1 + ended.disposition.text().len() / 1_024).sum(),
+    Finish: |m| m.ended.iter().map(|ended| ended.disposition.units()).sum(),
     Transfer: |m| m.claims.len(),
     Retake: |m| m.claims.len(),
     Release: |m| m.claims.len(),

@@ -73,6 +73,11 @@ pub struct FinishReceipt {
 }
 
 impl CompletionBatch {
+    /// Returns the size of the completions, in the units that bound a commit.
+    pub fn units(&self) -> usize {
+        self.ended.iter().map(|(_, disposition)| disposition.units()).sum()
+    }
+
     /// Adds later completions.
     pub fn append(&mut self, mut later: Self) {
         self.serials.append(&mut later.serials);

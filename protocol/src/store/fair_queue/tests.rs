@@ -56,6 +56,17 @@ fn endless_stream_of_quiet_tenants_starves_no_large_request() {
 }
 
 #[test]
+fn large_request_waits_for_one_batch_per_share_of_its_size() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 1, 8 * SHARED_BATCH_UNITS);
+    let batches = (1..100).find(|_| {
+        push(&mut it, 2, 1, QUIET_UNITS_MAX + 1);
+        it.take(NOW, usize::MAX).contains(&1)
+    });
+    assert_eq!(batches, Some(8));
+}
+
+#[test]
 fn busy_tenants_get_equal_units_whatever_the_size_of_their_requests() {
     let mut it = Queue::default();
     push(&mut it, 1, 100, 100);
@@ -66,10 +77,10 @@ fn busy_tenants_get_equal_units_whatever_the_size_of_their_requests() {
 }
 
 #[test]
-fn short_queue_is_one_batch() {
+fn short_queue_is_one_batch_in_order_of_arrival() {
     let mut it = Queue::default();
-    [1, 2, 0].into_iter().for_each(|of| push(&mut it, of, 1, QUIET_UNITS_MAX));
-    assert_eq!(it.take(NOW, usize::MAX), [1, 2, 0]);
+    [(1, 20), (0, 10), (2, 1)].into_iter().for_each(|(of, units)| push(&mut it, of, 1, units));
+    assert_eq!(it.take(NOW, usize::MAX), [1, 0, 2]);
 }
 
 proptest! {

@@ -34,6 +34,14 @@ pub enum Receiver {
 }
 
 impl Receiver {
+    /// Returns the job's tenant, unless the job is named only by its id.
+    pub fn tenant(&self) -> Option<&Tenant> {
+        match self {
+            Self::Job { .. } => None,
+            Self::Holder { tenant, .. } => Some(tenant),
+        }
+    }
+
     /// Returns the [address](PostSignal::address) of the signal with this name and id.
     pub(crate) fn address(&self, signal: &str, id: &str) -> Option<String> {
         let Self::Holder { handler, tenant, unique } = self else { return None };

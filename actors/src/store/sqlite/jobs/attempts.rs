@@ -170,7 +170,7 @@ impl Operation for Finish {
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {
-        let units = self.ended.iter().map(|ended| 1 + ended.disposition.text().len() / 1_024);
+        let units = self.ended.iter().map(|ended| ended.disposition.units());
         units.sum()
     }
 

@@ -6,6 +6,7 @@ use crate::jobs::bounds::WORK_AHEAD;
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
 use crate::nudge::Nudge;
+use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::time::Instant;
 
 impl Dispatcher {
@@ -202,6 +203,14 @@ impl Dispatcher {
                 self.to_executor.push(repaid);
             }
             ExecutorReport::Handover { completions, priority } => {
+                let is_full = |(all, _): &(CompletionBatch, _)| {
+                    all.units() + completions.units() > SHARED_BATCH_UNITS
+                };
+                if self.deque.shares().backlogs_if_shared().is_some()
+                    && self.handover.as_ref().is_some_and(is_full)
+                {
+                    self.return_handover();
+                }
                 let (all, highest) =
                     self.handover.get_or_insert((CompletionBatch::default(), priority));
                 all.append(completions);
