@@ -11,6 +11,7 @@ use crate::encoding::Unreadable;
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::store::JobSummary;
 use crate::store::inspect::waits::WaitReason;
+use crate::time::Instant;
 
 /// How often a process checks its calls that have waited for at least this long.
 pub const STALL_CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -83,36 +84,16 @@ pub fn unserved(message: JobId, waits: &[WaitReason]) -> Option<ActorStall> {
     })
 }
 
-/// Returns the stall if `message` is postponed because its actor's state is unreadable, and the time
-/// since the nodes found that. The error of a message that is due or running again may be out of date.
-pub fn unreadable(message: JobSummary) -> Option<(ActorStall, Duration)> {
-    let due_in = message.due_in.filter(|it| !it.is_zero())?;
-    let error = message.error.filter(|it| Unreadable::matches(it))?;
-    Some((ActorStall::UnreadableState { error }, UNREADABLE_STATE_DELAY.saturating_sub(due_in)))
+/// Returns the stall if `message` is postponed because its actor's state is unreadable. The error
+/// of a message that is due or running again may be out of date.
+pub fn unreadable(message: JobSummary) -> Option<ActorStall> {
+    let is_postponed = message.due_in > Some(Duration::ZERO);
+    let error = message.error.filter(|it| is_postponed && Unreadable::matches(it))?;
+    Some(ActorStall::UnreadableState { error })
 }
 
-/// Returns `true` if a stall of this `age` fails a call that has `waited`. `is_own` is set if the
-/// stalled message is the call itself.
-///
-/// Only a stall that was found during the call counts, so that an earlier repair has taken effect.
-pub fn fails_call(stall: &ActorStall, age: Duration, is_own: bool, waited: Duration) -> bool {
-    if is_own { matches!(stall, ActorStall::UnreadableState { .. }) } else { age <= waited }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn first_stall_that_is_found_during_a_call_fails_it() {
-        let (short, long) = (STALL_CHECK_EVERY, UNREADABLE_STATE_DELAY);
-        let unreadable = ActorStall::UnreadableState { error: String::new() };
-        assert!(fails_call(&unreadable, long, true, short));
-        assert!(fails_call(&unreadable, short, false, short));
-        assert!(!fails_call(&unreadable, long, false, short), "the state may have been repaired");
-        let (message, handler) = (JobId::from_parts(0, [0; 10]), HandlerName::new("a").unwrap());
-        let unserved = ActorStall::UnservedHandler { message, handler };
-        assert!(fails_call(&unserved, Duration::ZERO, false, short));
-        assert!(!fails_call(&unserved, Duration::ZERO, true, long), "all nodes may be restarting");
-    }
+/// Returns `true` if a stall that was first seen at `since`, and is seen again `now`, fails the call.
+/// The nodes have tried the state again in between, so a repair before the call has taken effect.
+pub fn is_confirmed(since: Instant, now: Instant) -> bool {
+    now >= since + UNREADABLE_STATE_DELAY
 }
