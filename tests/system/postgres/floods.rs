@@ -146,7 +146,7 @@ async fn quiet_job(node: &Mesh) {
 }
 
 async fn edit(node: &Mesh, tenant: &str, key: usize, bytes: usize) {
-    node.call(Document::message(&key.to_string(), &Edit(bytes)).tenant(tenant)).await.unwrap();
+    node.call(Document::message(key.to_string(), &Edit(bytes)).tenant(tenant)).await.unwrap();
 }
 
 /// The largest batch of these floods: one request with a full chunk of output.

@@ -105,7 +105,7 @@ impl RequestQueues {
                     probe.asked.tenant.clone(),
                     units,
                     WorkItem::Probe(probe),
-                )
+                );
             };
             if let Some(asked) = queues.blocked.retry(asked, submit).await {
                 queues.insert(asked);
