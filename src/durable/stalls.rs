@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
+use std::time::Duration;
 
 use actix_rt::time::sleep;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::stall::{
-    self, ActorStall, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY,
+    self, ActorStall, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY, StalledMessage,
 };
 use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::JobId;
@@ -22,8 +23,19 @@ use super::deadlock::withdraw;
 
 struct WatchedCall {
     message: JobId,
-    stalled_since: Option<Instant>,
+    is_shared: bool,
+    since: Instant,
     caller: oneshot::Sender<ActorStall>,
+}
+
+impl WatchedCall {
+    fn relation_to(&self, stalled: JobId) -> StalledMessage {
+        match (stalled == self.message, self.is_shared) {
+            (true, false) => StalledMessage::New,
+            (true, true) => StalledMessage::Shared,
+            (false, _) => StalledMessage::Ahead,
+        }
+    }
 }
 
 /// A handle to the task that checks the calls. The task ends when the handle is dropped.
@@ -52,7 +64,7 @@ impl StallWatch {
         let mut reply = pin!(reply);
         loop {
             let (caller, stalled) = oneshot::channel();
-            _ = self.calls.send(WatchedCall { message, stalled_since: None, caller });
+            _ = self.calls.send(WatchedCall { message, is_shared, since: Clock.now(), caller });
             let stall = tokio::select! {
                 biased;
                 reply = &mut reply => return reply,
@@ -82,9 +94,14 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
         // A store error is ignored, because the check is repeated.
         let (began, messages) = (Clock.now(), batch.iter().map(|it| it.message).collect());
         let stalls = read_stalls(&store, messages).await.unwrap_or_default();
-        for mut call in batch {
-            if let Some(stall) = stalls.get(&call.message)
-                && stall::is_confirmed(*call.stalled_since.get_or_insert(Clock.now()), began)
+        for call in batch {
+            if let Some((message, (stall, age))) = stalls.get(&call.message)
+                && stall::fails_call(
+                    stall,
+                    *age,
+                    call.relation_to(*message),
+                    began.saturating_since(call.since),
+                )
             {
                 _ = call.caller.send(stall.clone());
             } else {
@@ -94,11 +111,11 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
     }
 }
 
-/// Returns the stall of each call that has one.
+/// Returns the stalled message of each call that waits for one, with the stall and its age.
 async fn read_stalls(
     store: &StoreHandle,
     calls: Vec<JobId>,
-) -> StoreResult<SortedMap<JobId, ActorStall>> {
+) -> StoreResult<SortedMap<JobId, (JobId, (ActorStall, Duration))>> {
     let waits = SortedMap::from_iter(store.call(ReadWaits { jobs: calls.clone() }).await?);
     let next =
         |call: &JobId| stall::next_message(*call, waits.get(call).map_or(&[], Vec::as_slice));
@@ -112,7 +129,8 @@ async fn read_stalls(
         }
     }
     for (job, waits) in store.call(ReadWaits { jobs }).await? {
-        stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
+        stalls.extend(stall::unserved(job, &waits).map(|it| (job, (it, Duration::ZERO))));
     }
-    Ok(calls.iter().filter_map(|call| Some((*call, stalls.get(&next(call)?)?.clone()))).collect())
+    let stalled = |message: JobId| Some((message, stalls.get(&message)?.clone()));
+    Ok(calls.iter().filter_map(|call| Some((*call, stalled(next(call)?)?))).collect())
 }
