@@ -46,6 +46,6 @@ pub const TERM: Duration = Duration::from_secs(30);
 /// greeting and a delivery between processes that poll the store.
 pub const FLUSH_WAIT: Duration = Duration::from_millis(3_750);
 
-/// How long it then waits for the clients that publish through it. Both waits fit into one phase of
-/// the shutdown.
+/// How long a stopping node waits, after `FLUSH_WAIT`, for the clients that publish through that
+/// node. Both waits together fit into one phase of the shutdown.
 pub const RELEASE_WAIT: Duration = Duration::from_millis(750);

@@ -11,7 +11,8 @@ use crate::time::Instant;
 /// The maximum size of the unread updates of one node or client. A small container can hold it.
 pub const UNREAD_BYTES_MAX: usize = 64 << 20;
 
-/// The size that may remain after measuring. The difference pays for the next measurement.
+/// The size to which an eviction reduces the unread updates. It is well below the maximum, so that
+/// the backlogs need not be measured again soon.
 const UNREAD_BYTES_KEPT: usize = UNREAD_BYTES_MAX / 4 * 3;
 
 /// An upper bound on the size of the unread updates.
@@ -26,9 +27,9 @@ impl UnreadBudget {
         self.0 > UNREAD_BYTES_MAX
     }
 
-    /// Takes each backlog's oldest arrival and its size, and returns the indexes of those to clear.
-    /// The backlogs that have been unread for longest go first, which spares the subscribers that
-    /// keep up.
+    /// Returns the indexes of the backlogs to clear. Each entry of `backlogs` has the arrival time
+    /// of a backlog's oldest unread update, and the backlog's size. The oldest are cleared first,
+    /// which spares the subscribers that keep up.
     pub fn evict(&mut self, backlogs: &[(Instant, usize)]) -> Vec<usize> {
         self.0 = backlogs.iter().map(|(_, bytes)| bytes).sum();
         let mut by_age: SortedMap<_, _> = backlogs

@@ -1,7 +1,9 @@
 //! Numbers the frames between this hub and one peer, so that they are handled once and in order.
 //!
-//! Each route keeps the order by itself. But a link that appears overtakes the frames in the store,
-//! and drops frames until both of its ends know each other.
+//! A frame takes one of two *routes*: a direct link, or the store. Each route keeps its frames in
+//! order. But frames on a new link can overtake those that are still in the store, and a new link
+//! drops frames until both ends know each other. The receiver therefore acknowledges frames with
+//! *receipts*, and the sender resends the frames that get none.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,35 +17,39 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::codec;
 
-/// How long a receipt waits for a frame that can carry it. Between unlinked processes, a receipt of
-/// its own costs two commits.
+/// How long a receipt (an acknowledgement) is delayed so that an outgoing frame can carry it.
+/// Between unlinked processes, sending a receipt separately costs two commits.
 const RECEIPT_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a sender waits for a receipt if no loss is reported. It covers [`RECEIPT_DELAY`] and a
-/// poll of the store at each end.
+/// How long a sender waits for a receipt before it resends frames, unless a loss is reported
+/// sooner. The time covers [`RECEIPT_DELAY`] and a poll of the store at each end.
 const RECEIPT_WAIT: Duration = Duration::from_secs(5);
 
-/// The maximum size of the frames that wait for a receipt, and of those that wait for an earlier
-/// frame. It is twice the flow-control window of all tenants, which leaves room for registrations.
+/// The maximum size of each of two queues: the sent frames that have no receipt, and the received
+/// frames that wait for an earlier frame. It is twice the flow-control window of all tenants, which
+/// leaves room for `Subscribe` frames.
 const QUEUE_BYTES: usize = 4 * WINDOW_BYTES as usize;
 
-/// The size at which one round of resending ends, so that it cannot swamp a slow route.
+/// The maximum number of bytes that are resent at once, so that resending cannot swamp a slow
+/// route.
 const RESEND_BYTES: usize = 512 << 10;
 
-/// The number of remembered sequences of a peer. Frames of its earlier processes may still arrive.
+/// The number of frame sequences that are tracked per peer. A restarted peer begins a new sequence,
+/// but frames of its earlier sequences may still arrive.
 const SEQUENCES_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 struct Outgoing {
     next: u64,
-    /// The frames without a receipt, each with the time at which it is given up.
+    /// The sent frames without a receipt, each with the time after which it is no longer resent.
     unconfirmed: VecDeque<(NumberedFrame, Instant)>,
     bytes: usize,
     /// The frames below this number may be lost.
     doubted: u64,
-    /// The number after the last round of resending, and the time of that round.
+    /// The number of the first frame that the last round of resending did not include, and the time
+    /// of that round.
     resent: (u64, Instant),
-    /// The rounds since the last receipt.
+    /// The number of rounds of resending since the last receipt.
     rounds: u32,
     resend_at: Instant,
 }
@@ -116,16 +122,18 @@ impl Incoming {
 pub(super) struct PeerChannel {
     peer: NodeId,
     sequence: u64,
-    /// Whether the peer has shown that it knows numbered frames.
+    /// Whether the peer has sent a numbered frame, which shows that its release supports them.
     pub(super) is_numbered: bool,
     outgoing: Outgoing,
-    /// The peer's sequences, oldest first.
+    /// The receive state for each of the peer's frame sequences, oldest first.
     incoming: Vec<Incoming>,
     /// The receipt for the frame that was handled last.
     handled: Option<FrameReceipt>,
-    /// The number of unnumbered copies that the peer has announced.
+    /// The number of unnumbered frames to ignore, because they are copies of numbered frames that
+    /// have already arrived.
     copies: usize,
-    /// The number of each `Unsubscribe` that the peer's frames do not reflect yet.
+    /// For each subject, the frame number of an `Unsubscribe` that the peer is not yet known to
+    /// have handled.
     unsubscribed: SortedMap<Subject, u64>,
     active_at: Instant,
 }
@@ -148,9 +156,11 @@ impl PeerChannel {
     pub(super) fn send(&mut self, now: Instant, frame: HubFrame, effects: &mut Effects) {
         self.active_at = now;
         let (as_numbered, as_plain) = match frame {
-            // A client has only one route, and handles the loss of these itself.
+            // These frames need no numbers, because a client has only one route and handles their
+            // loss itself.
             HubFrame::Forward(..) | HubFrame::Forwarded(_) => (false, true),
-            // A subscriber writes first, so it cannot know the node's release.
+            // Send both forms. The subscriber sends the first frame, so it cannot know yet whether
+            // the node's release supports numbered frames.
             HubFrame::Subscribe(_) | HubFrame::Unsubscribe(_) => (true, true),
             HubFrame::Hello(_) | HubFrame::Goodbye(_) | HubFrame::Refused(_) => (true, false),
             _ => (self.is_numbered, !self.is_numbered),
@@ -198,8 +208,8 @@ impl PeerChannel {
         if is_relayed { Effect::Relay(peer, frame) } else { Effect::Send(peer, frame) }
     }
 
-    /// Accepts a frame, and returns it if the hub should handle it as it is. The contents of numbered
-    /// frames come from [`next_frame`](Self::next_frame).
+    /// Processes a frame from the peer. Returns an unnumbered frame if the hub should handle it.
+    /// Numbered frames are queued for [`next_frame`](Self::next_frame) instead.
     pub(super) fn receive(&mut self, now: Instant, frame: HubFrame) -> Option<HubFrame> {
         self.active_at = now;
         match frame {
@@ -220,7 +230,8 @@ impl PeerChannel {
             }
             HubFrame::Forward(..) | HubFrame::Forwarded(_) => return Some(frame),
             _ => {
-                // The peer knows no numbered frames, even if its previous process did.
+                // An unnumbered frame means that the peer does not support numbered ones, for
+                // example after a rollback. Stop numbering and resending.
                 self.is_numbered = false;
                 self.outgoing.forget_below(u64::MAX);
                 self.unsubscribed.clear();
@@ -239,7 +250,8 @@ impl PeerChannel {
         let known = self.incoming.iter().position(|it| it.handled.sequence == sequence);
         if known.is_none() {
             if !self.incoming.is_empty() {
-                // The peer's previous process may have taken frames that the new one waits for.
+                // The peer may have restarted. Resend the unconfirmed frames at once, because they
+                // may have gone to its previous process.
                 self.outgoing.rounds = 0;
                 self.outgoing.doubt(Duration::ZERO);
             }
@@ -259,8 +271,9 @@ impl PeerChannel {
         &mut self.incoming[at]
     }
 
-    /// Returns the next frame in order. It omits everything that concerns an earlier subscription,
-    /// which would otherwise confirm or end the current one.
+    /// Returns the next received frame, in the order of sending. Frames and positions that concern
+    /// an earlier subscription are dropped, because they would wrongly confirm or end the current
+    /// one.
     pub(super) fn next_frame(&mut self) -> Option<HubFrame> {
         loop {
             let (at, numbered) =
@@ -296,7 +309,8 @@ impl PeerChannel {
             return;
         }
         let (oldest, is_relayed) = (self.outgoing.oldest(), self.outgoing.rounds.is_multiple_of(2));
-        // A peer that has ignored both routes is probably gone, so one frame is enough to find out.
+        // After three unanswered rounds, the peer is probably gone. Resend only one frame per
+        // round, which is enough to notice if the peer returns.
         let bytes_max = if self.outgoing.rounds < 3 { RESEND_BYTES } else { 0 };
         let (mut next, mut bytes) = (oldest, 0);
         for (sent, _) in &self.outgoing.unconfirmed {
@@ -313,7 +327,8 @@ impl PeerChannel {
             (outgoing.next, (next, now), now + RECEIPT_WAIT);
     }
 
-    /// Sends the receipts and frames that are due. Returns `true` if it has given up any frames.
+    /// Sends the receipts and resends the frames that are due. Returns `true` if any unconfirmed
+    /// frames were dropped, because they were too old or the queue was full.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Effects) -> bool {
         for at in 0..self.incoming.len() {
             let incoming = &mut self.incoming[at];
@@ -340,7 +355,8 @@ impl PeerChannel {
         oldest > before
     }
 
-    /// Returns whether both ends have long since stopped sending their frames again.
+    /// Returns whether the channel has been unused for so long that neither end can still be
+    /// resending frames.
     pub(super) fn is_idle(&self, now: Instant) -> bool {
         self.active_at + 2 * TERM <= now
     }

@@ -1,7 +1,8 @@
 //! Ends a stopping hub's exchanges with its peers.
 //!
-//! The subscribers first confirm the node's last messages. Only then are clients sent to another
-//! node, so that their next messages cannot overtake those.
+//! The subscribers first confirm the node's last messages. Only then are the clients that publish
+//! through this node told to use another node. A client's next messages therefore cannot overtake
+//! its earlier ones.
 
 use super::bounds::{FLUSH_WAIT, RELEASE_WAIT};
 use super::directory::PeerListing;
@@ -11,7 +12,8 @@ use crate::id::{Generation, NodeId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// Final probes are numbered from here, above any number of bytes in an ordinary probe.
+/// The base of the numbers in the `Probe` frames that a stopping hub sends. An ordinary probe
+/// carries a byte count, which never gets this high.
 const FINAL_PROBES: u64 = 1 << 63;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,7 +33,8 @@ pub(super) struct Closing {
     /// The probe that each peer has yet to confirm.
     awaited: SortedMap<NodeId, u64>,
     last_probe: u64,
-    /// The clients to send to another node, with the numbers of their unpublished messages.
+    /// The clients that must be told to use another node, each with the numbers of the messages
+    /// that this node has refused to publish.
     clients: SortedMap<NodeId, Vec<u64>>,
 }
 
@@ -93,7 +96,8 @@ impl Closing {
         }
     }
 
-    /// Moves on as far as possible. `is_waiting` is set while the hub awaits registrations or the store.
+    /// Advances the shutdown through all phases that are complete or have timed out. `is_waiting`
+    /// is set while the hub still waits for subscribers to register, or for the store.
     pub(super) fn advance(&mut self, now: Instant, is_waiting: bool, effects: &mut Effects) {
         if self.is_flushing() {
             if (is_waiting || !self.awaited.is_empty()) && now < self.until {

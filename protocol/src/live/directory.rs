@@ -1,8 +1,9 @@
 //! Decides which nodes a process registers with, and when it consults the store about that.
 //!
-//! A subscriber of topics or actors enters itself in the store, and then reads the leases. A node
-//! takes its lease, and then reads the subscribers and greets them. So
-//! at least one of the two finds the other.
+//! A process that subscribes to topics or actors adds itself to the store's list of subscribers,
+//! and then reads the leases. A starting node takes its lease, and then reads that list and sends
+//! each subscriber a `Hello`. Both write before they read, so at least one of the two finds the
+//! other.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::id::{Generation, NodeId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// The interval between listings while the last one may be outdated.
+/// How often the nodes and subscribers are read from the store while the last listing may be
+/// outdated.
 const RELIST_EVERY: Duration = Duration::from_secs(1);
 
 /// The other processes, as the store lists them.
@@ -28,13 +30,15 @@ pub struct PeerListing {
 pub(super) struct Directory {
     /// The nodes that this process believes to be live. The view lags behind the store.
     pub(super) view: SortedMap<NodeId, Generation>,
-    /// Whether the last request has entered this process as a subscriber.
+    /// Whether the last store request added this process to the list of subscribers.
     is_entered: bool,
-    /// The nodes with a lease, once such a request has ended.
+    /// The nodes with a lease. `None` until a request that adds this process to the list of
+    /// subscribers has ended.
     leased: Option<SortedMap<NodeId, Generation>>,
-    /// The nodes that have greeted this process since the last request began.
+    /// The nodes that have sent this process a `Hello` since the last store request began.
     greeters: SortedMap<NodeId, Generation>,
-    /// The nodes that have said goodbye, each with the time until which that is remembered.
+    /// The nodes that have sent a `Goodbye`, each with its generation and the time at which its
+    /// entry expires.
     departed: SortedMap<NodeId, (Generation, Instant)>,
     requested_at: Option<Instant>,
     is_listing: bool,
@@ -49,12 +53,14 @@ fn merge(nodes: &mut SortedMap<NodeId, Generation>, more: &SortedMap<NodeId, Gen
 }
 
 impl Directory {
-    /// Returns whether a request is in flight, or an entry has yet to be withdrawn.
+    /// Returns whether a store request is in flight, or the store still lists this process as a
+    /// subscriber.
     pub(super) fn is_active(&self) -> bool {
         self.is_entered || self.is_listing
     }
 
-    /// Returns whether the store has been consulted since this process entered itself.
+    /// Returns whether the request that adds this process to the store's list of subscribers has
+    /// ended.
     pub(super) fn is_complete(&self) -> bool {
         self.leased.is_some()
     }
@@ -77,9 +83,11 @@ impl Directory {
         }
     }
 
-    /// Counts a node that publishes without a known lease as live until the next listing, which
-    /// then ends this placeholder generation with a gap. Such a node has outlived its lease, and
-    /// may stop before any listing shows it again.
+    /// Handles a message from a node that has no known lease. Such a node has outlived its lease,
+    /// and may stop before the store lists it again.
+    ///
+    /// The node counts as live under the placeholder generation 0, so that its messages are
+    /// delivered. The next listing ends that generation, and the subscribers are notified of a gap.
     pub(super) fn heard_unlisted(&mut self, node: &NodeId) {
         self.greeted(node, Generation(0));
     }
@@ -89,9 +97,11 @@ impl Directory {
         self.departed.insert(node.clone(), (generation, now + TERM));
     }
 
-    /// Repeats the listing if that is due. `is_waiting` is set if the hub waits for a process that
-    /// may be gone. An entry outlasts its last subscription until then, so that short subscriptions
-    /// share one write.
+    /// Requests a new listing if one is due. `is_waiting` is set if the hub waits for a process
+    /// that may be gone.
+    ///
+    /// After its last subscription ends, this process stays in the store's list of subscribers
+    /// until that request, so that several short subscriptions cost only one write.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -109,7 +119,7 @@ impl Directory {
         }
     }
 
-    /// Enters or withdraws this process, unless that is done already.
+    /// Adds this process to the store's list of subscribers, or removes it, to match `subscribes`.
     pub(super) fn set_entered(&mut self, now: Instant, subscribes: bool, effects: &mut Effects) {
         if self.is_entered != subscribes {
             self.list(now, subscribes, effects);

@@ -33,7 +33,8 @@ pub(super) struct Forwards {
     via: Option<NodeId>,
     /// Whether to choose another node once `sent` is empty.
     is_moving: bool,
-    /// Until this time, a confirmation shows that `via` is live, even if the client's list lacks it.
+    /// Until this time, `via` counts as live because it has recently confirmed a message, even if
+    /// the client's list of nodes lacks it.
     live_until: Instant,
     choices: usize,
 }
@@ -95,7 +96,8 @@ impl Forwards {
         }
     }
 
-    /// Queues a message for another node, because it is certain that it was not published.
+    /// Queues a message again, to send it to another node. Call this only if the message was
+    /// certainly not published.
     pub(super) fn retry(&mut self, now: Instant, number: u64, effects: &mut Effects) {
         let Some((forward, _)) = self.sent.remove(&number) else { return };
         self.is_moving = true;

@@ -56,29 +56,33 @@ pub struct MessagePosition {
     pub count: u64,
 }
 
-/// Confirms the first frames of a sequence.
+/// Acknowledges the first `count` frames of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameReceipt {
     /// The [sequence](NumberedFrame::sequence).
     pub sequence: u64,
-    /// The number of frames that are handled.
+    /// The number of frames that the receiver has handled.
     pub count: u64,
 }
 
 /// A frame that is sent again until its receiver confirms it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberedFrame {
-    /// Distinguishes the sender's numbers from those that it or its predecessor has used before.
+    /// Identifies the series of frames that `number` counts. A new channel or a restarted sender
+    /// uses a new value.
     pub sequence: u64,
     /// The frame's position in the sequence.
     pub number: u64,
-    /// The lowest number that the sender can still send again.
+    /// The number of the oldest frame that the sender can still resend. The receiver stops waiting
+    /// for earlier frames.
     pub oldest: u64,
-    /// The receiver's frames that the sender had handled when it created this one.
+    /// A piggybacked receipt for the opposite direction: the frames that the sender had handled
+    /// when it created this frame.
     pub handled: Option<FrameReceipt>,
-    /// Whether an unnumbered copy follows, for a receiver that knows no numbered frames.
+    /// Whether an unnumbered copy follows, in case the receiver does not support numbered frames.
     pub has_copy: bool,
-    /// Whether the frame has avoided the link, which its receipt then does too.
+    /// Whether the frame was sent through the store regardless of any direct link. If so, its
+    /// receipt goes through the store too.
     pub is_relayed: bool,
     /// The encoded [`HubFrame`].
     pub frame: LivePayload,
@@ -115,13 +119,13 @@ pub enum HubFrame {
         #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
         Vec<(Subject, MessagePosition)>,
     ),
-    /// Another frame, with a number.
+    /// Wraps another frame, and gives it a number.
     Numbered(NumberedFrame),
     /// Confirms numbered frames. The flag is set if later frames are waiting for a missing one.
     Receipt(FrameReceipt, bool),
     /// This generation of the sender has started, and requests the receiver's subscriptions.
     Hello(Generation),
-    /// Answers a `Hello`: the earlier frames have registered all of the sender's subscriptions.
+    /// Answers a `Hello`, and confirms that the sender has now sent all of its subscriptions.
     Registered(Generation),
     /// This generation of the sender no longer publishes or subscribes.
     Goodbye(Generation),

@@ -1,4 +1,5 @@
-//! Requests the registrations of the processes that subscribed before this node started.
+//! When a node starts, asks the existing subscribers to register their subscriptions with that
+//! node.
 
 use std::time::Duration;
 
@@ -25,8 +26,9 @@ impl Greeting {
         Self { until: now + GREETING_WAIT, awaited: None }
     }
 
-    /// Greets the subscribers of the first listing. Each later listing shows which of them are gone.
-    /// The others are greeted again, because a process that has since restarted may have taken the greeting.
+    /// Sends a `Hello` to each subscriber in the first listing. After a later listing, stops
+    /// waiting for the subscribers that are gone, and repeats the `Hello` to those that have not
+    /// answered. The first `Hello` may have been lost in a restart of the subscriber.
     pub(super) fn listed(
         &mut self,
         listing: &PeerListing,

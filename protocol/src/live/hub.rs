@@ -32,9 +32,9 @@ pub enum Input {
     Forward(u64, Subject, LivePayload),
     /// Another process has sent a frame.
     Frame(NodeId, HubFrame),
-    /// Frames to or from that process may be lost.
+    /// Frames to or from the named process may be lost.
     Lost(NodeId),
-    /// That process has certainly not received this frame.
+    /// The named process has certainly not received this frame.
     Returned(NodeId, HubFrame),
     /// The answer to [`Effect::List`], or `None` if the store has failed.
     Listed(Option<PeerListing>),
@@ -92,8 +92,8 @@ impl Hub {
         std::mem::take(&mut self.remote_subscribers.dropped)
     }
 
-    /// Returns whether this node has just started, and needs the changes of all its actors for the
-    /// watchers that have yet to register.
+    /// Returns whether this node has just started and still buffers the changes of all its actors,
+    /// for watchers that have not registered yet.
     pub fn keeps_states(&self) -> bool {
         self.remote_subscribers.keeps_states()
     }
@@ -136,8 +136,9 @@ impl Hub {
         }
     }
 
-    /// Handles a possible loss of any frames, or the certain loss of the one that is `returned`.
-    /// `is_resent` is set if the channel to the peer makes up for it.
+    /// Handles a report that frames to or from `peer` may be lost. `returned` is a frame that
+    /// certainly did not arrive, if any. `is_resent` is set if the channel to the peer resends lost
+    /// frames.
     pub(super) fn lost(
         &mut self,
         now: Instant,
@@ -170,7 +171,8 @@ impl Hub {
         (self.remote_subscribers.is_closing, self.states) = (true, WatchedActors::default());
         let subscribers = self.remote_subscribers.transient_subscribers();
         for node in self.interests.clear() {
-            // A subscriber gets its goodbye after the last messages.
+            // Skip the nodes that subscribe here, or still may. They get their `Goodbye` later,
+            // after this node's last messages.
             if !subscribers.contains(&node)
                 && self.greeting.as_ref().is_none_or(|it| !it.awaits(&node))
             {
@@ -180,8 +182,8 @@ impl Hub {
         self.flush();
     }
 
-    /// Sends a stopping node's final positions to each subscriber of transient subjects that has
-    /// finished registering.
+    /// Sends a stopping node's final message positions to each subscriber of topics or actors, once
+    /// that subscriber has finished registering.
     fn flush(&mut self) {
         let Some(closing) = &mut self.closing else { return };
         for peer in self.remote_subscribers.transient_subscribers() {
@@ -198,16 +200,17 @@ impl Hub {
         let effects = &mut self.effects;
         match frame {
             HubFrame::Subscribe(subjects) => {
-                // The frame may be meant for this node's predecessor, and its sender has to know
-                // which generation answers.
+                // Send the `Hello` first, so that the subscriber knows which generation answers.
+                // Its frame may have been meant for this node's previous process.
                 if self.greeting.as_ref().is_some_and(|it| !it.is_sent()) {
                     effects.push_back(Effect::Send(from.clone(), HubFrame::Hello(self.generation)));
                 }
                 self.remote_subscribers.register(now, &from, subjects, effects);
             }
             HubFrame::Unsubscribe(subject) => {
-                // Until the peer has answered the greeting, the frame may be meant for this node's
-                // predecessor. If it is not, the registration expires.
+                // Ignore the frame until the peer has answered the `Hello`, because it may be meant
+                // for this node's previous process. At worst, the subscription stays until it
+                // expires.
                 if self.greeting.as_ref().is_none_or(|it| !it.awaits(&from)) {
                     self.remote_subscribers.remove(&from, subject, effects);
                 }
@@ -270,8 +273,8 @@ impl Hub {
                 self.directory.departed(now, &from, generation);
                 self.update_peers(now);
             }
-            // Commits are announced only by the node that made them, and the channel handles the
-            // other two frames.
+            // A client can publish only on topics, so ignore any other `Forward`. `PeerChannel`
+            // handles numbered frames and receipts.
             HubFrame::Forward(..) | HubFrame::Numbered(_) | HubFrame::Receipt(..) => {}
         }
     }

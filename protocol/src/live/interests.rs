@@ -38,9 +38,11 @@ pub(super) struct Interests {
     starting: SortedMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
     peers: SortedMap<NodeId, (Generation, Instant)>,
-    /// The nodes that have let a subscription time out, and sent nothing since. Nobody waits for them.
+    /// The nodes that failed to confirm a subscription in time, and have sent nothing since. New
+    /// subscriptions do not wait for these nodes.
     unresponsive: SortedSet<NodeId>,
-    /// Whether the store has confirmed `peers`. Transient subjects wait for that.
+    /// Whether `peers` has been checked against the leases in the store. Subscriptions to topics
+    /// and actors wait for this check before they start.
     pub(super) knows_all_nodes: bool,
     pub(super) updates: VecDeque<(Subject, SubjectUpdate)>,
 }
@@ -69,12 +71,13 @@ impl Interests {
         self.subjects.keys().next().is_some_and(Subject::is_transient)
     }
 
-    /// Returns whether a transient subject's subscription has been waiting for a while.
+    /// Returns whether a subscription to a topic or an actor has been waiting to start for at least
+    /// one `TICK`.
     pub(super) fn is_waiting(&self, now: Instant) -> bool {
         self.starting.iter().any(|(subject, it)| subject.is_transient() && it.since + TICK <= now)
     }
 
-    /// Drops all subjects, and returns the nodes with which any were registered.
+    /// Drops all subscriptions, and returns the nodes with which they were registered.
     pub(super) fn clear(&mut self) -> Vec<NodeId> {
         let Self { peers, subjects, .. } = std::mem::take(self);
         if subjects.is_empty() { Vec::new() } else { peers.into_keys().collect() }
@@ -204,7 +207,8 @@ impl Interests {
         }
     }
 
-    /// Lets the subscriptions that can also read the store begin without a node's confirmation.
+    /// Stops waiting for `node` to confirm new subscriptions to actors and job output, whose data
+    /// can also be read from the store. Subscriptions to topics keep waiting.
     pub(super) fn delayed(&mut self, now: Instant, node: &NodeId) {
         self.stop_awaiting(node, |subject| !subject.is_topic());
         self.begin(now);
@@ -253,7 +257,8 @@ impl Interests {
         self.deliver(subject, messages);
     }
 
-    /// Returns whether a running subscription would discard the messages of this node.
+    /// Returns whether the subscription to `subject` has started, but would discard messages from
+    /// `node` because that node is not known to be live.
     pub(super) fn is_from_unlisted(&self, node: &NodeId, subject: &Subject) -> bool {
         !self.peers.contains_key(node) && self.has_begun(subject)
     }

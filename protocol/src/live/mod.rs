@@ -3,9 +3,9 @@
 //! A subscriber's process registers its [subjects](subject) with every node, and renews them. A node
 //! numbers the messages that it publishes for each registration, so the subscriber can count what is lost.
 //!
-//! Invariants: a subscriber gets each node's messages at most once and in order, and a reset for each gap.
-//! A topic has no gap unless something fails or a bound is exceeded. Without subscribers, there is no frame
-//! or timer, and no request after the start.
+//! Invariants: a subscriber gets each node's messages at most once and in order, and a reset for
+//! each gap. A topic has no gap unless something fails or a bound is exceeded. Without subscribers,
+//! a hub sends no frames, sets no timers, and makes no store requests after startup.
 
 pub mod backlog;
 pub mod bounds;

@@ -55,7 +55,8 @@ impl ReliableHub {
         let mut plain = self.channels.of(now, from).receive(now, frame);
         while let Some(frame) = plain.take().or_else(|| self.channels.of(now, from).next_frame()) {
             self.hub.handle(now, Input::Frame(from.clone(), frame));
-            // An answer states which frames were handled before it.
+            // Send the hub's replies before taking the next frame, because each reply carries a
+            // receipt for exactly the frames handled before it.
             self.settle(now);
         }
     }

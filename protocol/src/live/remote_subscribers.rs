@@ -17,8 +17,8 @@ use crate::wire::codec;
 /// stream of messages never fills its window.
 const PROBE_BYTES: u64 = WINDOW_BYTES / 16;
 
-/// How many bytes of its actors' changes a new node keeps. Most actors have no watcher, so their
-/// changes must not displace the messages of topics.
+/// How many bytes of actor changes a new node buffers for watchers that have not registered yet.
+/// This limit is separate, so that the changes of unwatched actors cannot displace topic messages.
 const FIRST_STATES_BYTES: u64 = WINDOW_BYTES / 4;
 
 #[derive(Debug)]
@@ -94,10 +94,11 @@ fn weight(subject: &Subject, messages: &[LivePayload]) -> u64 {
     (codec::encoded_len(subject) + messages.iter().map(LivePayload::weight).sum::<usize>()) as u64
 }
 
-/// A new node's events of transient subjects, for the subscribers that have yet to register.
+/// The topic messages and actor changes that a new node buffers for subscribers that have not
+/// registered yet.
 #[derive(Debug, Default)]
 struct FirstMessages {
-    /// Each subject's messages, and the peers that have registered it.
+    /// For each subject, the buffered messages and the peers that were already sent them.
     by_subject: SortedMap<Subject, (Vec<LivePayload>, SortedSet<NodeId>)>,
     topic_bytes: u64,
     state_bytes: u64,
@@ -109,7 +110,8 @@ pub(super) struct RemoteSubscribers {
     peers: SortedMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
-    /// The hashes of the topics on which this process has published messages that it no longer has.
+    /// The hashes of the topics with published messages that are not buffered. A peer that
+    /// subscribes to such a topic may have missed messages.
     used: SortedSet<u16>,
     first_messages: Option<FirstMessages>,
     /// Whether the node is stopping, so that all positions are final.
@@ -203,8 +205,8 @@ impl RemoteSubscribers {
             if let Some(first) = self.first_messages.as_mut().filter(|_| subject.is_transient()) {
                 let (messages, served) = first.by_subject.entry(subject.clone()).or_default();
                 if served.insert(node.clone()) {
-                    // These precede the confirmation, so a subscription that is only now starting
-                    // skips them.
+                    // Send the buffered messages before the confirmation. A subscription that is
+                    // already running receives them, and one that is only now starting skips them.
                     for batch in batches(messages.clone()) {
                         self.dropped += peer.send((node, &subject), &mut next, &batch, effects);
                     }

@@ -30,7 +30,8 @@ pub(super) struct WatchedActors {
     reading: Vec<StateKey>,
     /// The actors whose versions need to be compared with the store's.
     unchecked: SortedSet<StateKey>,
-    /// The actors whose versions are being read, each with its subscribers' version at the start.
+    /// The actors whose versions are being read, each with the version that its subscribers had
+    /// when the read began.
     checking: Vec<(StateKey, Option<i64>)>,
     /// Whether reads pause until the next poll, because a read has failed.
     is_paused: bool,

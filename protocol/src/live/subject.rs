@@ -50,8 +50,8 @@ impl Subject {
         matches!(self, Self::Topic(..))
     }
 
-    /// Returns whether a lost event cannot be read from the store. Starting and stopping nodes
-    /// therefore wait for the subscribers of such a subject.
+    /// Returns `true` for topics and actors, whose missed events cannot be read from the store.
+    /// Starting and stopping nodes therefore wait for the subscribers of such a subject.
     pub fn is_transient(&self) -> bool {
         !matches!(self, Self::Output(_))
     }

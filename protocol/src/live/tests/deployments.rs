@@ -1,7 +1,7 @@
-//! Simulates nodes that start and stop gracefully beside a client, while nothing fails.
+//! Simulates a client, and nodes that start and stop gracefully. No faults are injected.
 //!
-//! Frames pass through the real [`StoreRoute`] until a link appears. Each end learns of the link at its
-//! own time, and the link drops frames until both have.
+//! Frames pass through the real [`StoreRoute`] until two nodes are linked. The two ends learn of
+//! their link at different times, and the link drops frames until both know of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,7 +44,8 @@ fn topic() -> Subject {
 enum Subscriber {
     None,
     Starting,
-    /// The next message that is owed from each process.
+    /// The subscription has started. Holds the number of the next expected message from each
+    /// process.
     Begun(BTreeMap<usize, u64>),
 }
 
@@ -67,7 +68,7 @@ struct World {
     now: Instant,
     table: JobTable,
     processes: BTreeMap<usize, Process>,
-    /// The number of messages of each process.
+    /// The number of messages that each process has published.
     published: Vec<u64>,
     is_forwarding: bool,
 }
@@ -249,7 +250,7 @@ impl World {
         };
         let input = match (choice, &process.subscriber) {
             _ if process.is_closing => return,
-            // The first node stays, so that the client always has a route.
+            // Never stop the first node, so that the client always has a node to publish through.
             (0..2, _) if (1..NODES).contains(&me) => {
                 process.is_closing = true;
                 Input::Close
@@ -281,7 +282,7 @@ impl World {
 
 #[test]
 #[allow(clippy::print_stdout, reason = "a failed test shows its seed")]
-fn graceful_starts_and_stops_cause_no_gap_on_any_mix_of_routes() {
+fn subscribers_miss_no_message_while_linked_and_unlinked_nodes_start_and_stop() {
     for seed in 0..sized(60, 1_000) {
         println!("seed {seed}");
         let (rng, (table, processes, published)) =

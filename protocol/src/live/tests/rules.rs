@@ -177,7 +177,7 @@ fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
 }
 
 #[test]
-fn node_that_outlives_its_lease_loses_no_message_in_silence() {
+fn messages_from_a_node_without_a_lease_are_delivered_or_reported_as_a_gap() {
     for next in [listed(&[], 1), listed(&["b"], 3)] {
         let (hub, slow) = (&mut subscribed(), &mut Hub::new(0));
         pass(pass(step(hub, START, listed(&["b"], 1)), slow), hub);
@@ -251,7 +251,7 @@ fn stale_store_read_does_not_overwrite_the_newer_state_of_a_watched_actor() {
 }
 
 #[test]
-fn new_node_keeps_its_first_messages_within_bounds_and_otherwise_reports_a_gap() {
+fn late_subscriber_gets_the_first_messages_of_a_new_node_or_is_notified_of_a_gap() {
     for (flood, at, is_kept) in [(0, START, true), (16, START, false), (0, GREETING_WAIT, false)] {
         let (hub, newcomer) = (&mut subscribed(), &mut Hub::new(0));
         assert_eq!(step(newcomer, START, Input::Open(Generation(1))), [Effect::List(false)]);
@@ -292,7 +292,7 @@ fn watcher_gets_the_changes_of_a_node_that_starts_and_stops_before_it_is_known()
     assert_eq!(pass(effects, newcomer), [Effect::Closed]);
 }
 
-/// A bare `Hub` ignores numbered frames, as that of the previous release does.
+/// A bare `Hub` stands in for the previous release, because both ignore numbered frames.
 #[test]
 fn hub_exchanges_messages_with_a_peer_that_is_rolled_back_to_unnumbered_frames() {
     let (hub, peer) = (&mut ReliableHub::new(0), &mut ReliableHub::new(1 << 40));

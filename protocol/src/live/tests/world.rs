@@ -113,7 +113,7 @@ struct World {
     has_faults: bool,
     nodes: Vec<Node>,
     transit: Vec<Transit>,
-    /// The number of messages of each process.
+    /// The number of messages that each process has published.
     published: Vec<u64>,
     commits: Vec<State>,
 }
