@@ -7,8 +7,8 @@ use std::time::Duration;
 /// only waiting for their commit.
 pub const TURNS_MAX: usize = 1_024;
 
-/// How long repeated calls are suspected of having caused a crash. The period begins when the node
-/// starts, a link is lost or the membership changes.
+/// How long a call that is sent again is suspected of having crashed its previous node. The period
+/// begins when the node starts, a link is lost or the membership changes.
 ///
 /// At other times, repeated calls share turns with other messages.
 pub const REPEATS_SUSPECTED_FOR: Duration = Duration::from_secs(60);

@@ -115,7 +115,8 @@ impl WaitingCalls {
         let jobs: SortedMap<_, _> =
             rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
-            // `<=`, because a step can reset the attempt count during an attempt.
+            // Accept a lower attempt count too, because a step can reset the count during an
+            // attempt.
             matches!(jobs.get(&it.caller), Some((Running, attempts)) if *attempts <= it.attempt)
                 && matches!(jobs.get(&it.message), Some((Scheduled | Queued | Failed, _)))
         });

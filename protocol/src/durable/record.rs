@@ -55,8 +55,9 @@ pub struct StoredActor {
     /// The names of the fields in `state` that its last writer did not know.
     #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
     pub unknown: SortedSet<String>,
-    /// The names that the last writer accepted, aliases included, for each of its structs that did
-    /// not write them all. They reveal a renamed field to older code.
+    /// The field names, including aliases, that the last writer's structs accepted. A struct is
+    /// listed only if it did not write all of its names. Older code uses the lists to detect a
+    /// renamed field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepted: Vec<Vec<String>>,
     /// The unknown fields, if a node of version 0.1.3 wrote the record. Like `state`, they hold
@@ -69,7 +70,7 @@ pub struct StoredActor {
 }
 
 impl StoredActor {
-    /// Returns a record without notes about its writer.
+    /// Returns a record without any information about the fields that its writer knew.
     pub(super) fn new(format: u32, state: Box<RawValue>, timers: Timers) -> Self {
         let (unknown, accepted) = Default::default();
         Self { format, state, timers, unknown, accepted, shelf: None, guarded: false }

@@ -177,8 +177,8 @@ impl Turn {
         // Version 0.1.2 fires a timer without checking that the record still lists it, so such a
         // message is checked here.
         let is_unchecked = TimerOrigin::Timer.matches(&spec.origin);
-        // Firing a timer writes a record, so a missing record means that the actor was deleted
-        // afterwards.
+        // Skip a fired timer's message if the actor has no record. Firing a timer writes a record,
+        // so the actor must have been deleted since.
         let is_orphan = self.task.record.is_none() && TimerOrigin::Fired.matches(&spec.origin);
         if is_orphan || (is_unchecked && !data.timers.has(spec.id)) {
             let answer = MessageOutcome { result: "null".into(), ran: Duration::ZERO };

@@ -124,7 +124,8 @@ impl StepBackoff {
         )
     }
 
-    /// Returns `true` if `error`, which ended an attempt that did not count, is that of a step.
+    /// Returns `true` if `error` describes a failed try of a step. Pass only the error of an
+    /// attempt that did not count.
     pub fn matches(error: &str) -> bool {
         error.starts_with(Self::BEFORE_NAME) && error.contains(Self::AFTER_NAME)
     }

@@ -25,6 +25,7 @@ pub const STEP_NAME_BYTES_MAX: usize = 128;
 /// How often a wait is polled while concurrent steps keep its job from being suspended.
 pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a try may go on after a timer has dropped its step. The flow halts either way. Such a try
-/// often hangs, and must not keep the mistake from operators until its own timeout.
+/// How long a step's try may keep running after a timer has made the handler drop that step. The
+/// flow halts whether or not the try finishes. The time is short because such a try often hangs,
+/// and operators would otherwise learn of the mistake only when the try times out.
 pub const DROPPED_TRY_GRACE: Duration = Duration::from_secs(5);

@@ -76,7 +76,7 @@ pub(super) struct Branch {
     /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
     pub(super) event_ms: Option<u64>,
     pub(super) expected: Expected,
-    /// The error of the step's latest try, if that has failed in this attempt.
+    /// The error of the step's latest try, if the try failed during this attempt.
     pub(super) failed_try: Option<String>,
     /// The order in which the handler reached the step.
     nth: u64,
@@ -475,7 +475,8 @@ impl Branches {
         self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
 
-    /// Returns the error of a step in a backoff, with which the suspended flow is stored as failed.
+    /// If a step is waiting for its next try, returns the error of its last try. The suspended flow
+    /// is then stored as failed with this error.
     pub(super) fn failed_try(&self) -> Option<String> {
         self.waiting().find_map(|(_, it)| it.failed_try.clone())
     }

@@ -24,7 +24,8 @@ impl StartedChildren {
     }
 }
 
-/// Two hashes of a list of children, which together reveal a permutation.
+/// Two hashes of a list of children. If only `list` differs between two digests, they describe the
+/// same children in a different order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildrenDigest {
     /// Depends on the order of the children.
@@ -34,10 +35,11 @@ pub struct ChildrenDigest {
 }
 
 impl ChildrenDigest {
-    /// Appends a child. `address` has the other values that tell it from its siblings, such as its
-    /// handler and its keys.
+    /// Adds a child to both hashes. `address` has the values that identify the child besides its
+    /// arguments, such as its handler and its keys.
     pub fn push(&mut self, address: &[&str], arguments: &str) {
-        // A `HashMap` serializes its entries in a different order each time.
+        // Sort the keys before hashing, because a `HashMap` serializes its entries in a different
+        // order each time.
         let sorted = serde_json::from_str(arguments).map(|mut value: Value| {
             value.sort_all_objects();
             value.to_string()

@@ -55,7 +55,7 @@ pub enum StepError {
          work, or let children start their own"
     )]
     TooManyChildren(String),
-    /// A replay asks for other children than the step has started.
+    /// During a replay, a step requests children that differ from those it originally started.
     #[error(
         "a replay of the step `{name}` asks for {difference}; build children only from the job's \
          arguments and the results of steps, sort the items of a HashSet or HashMap, and rewind the \
@@ -67,7 +67,7 @@ pub enum StepError {
         /// How the request differs.
         difference: String,
     },
-    /// A wait has read the outcome of a child that died of a mistake.
+    /// A wait has read the outcome of a child that died of a panic or of undecodable arguments.
     #[error(
         "a child that the wait `{name}` awaits has died of a mistake; after a fix, retry that child \
          and then this flow: {error}"
@@ -78,13 +78,14 @@ pub enum StepError {
         /// The child's error.
         error: String,
     },
-    /// The handler has dropped a step for a reason that is not in the journal.
+    /// The handler has dropped a step because of an event that a replay cannot reproduce, such as a
+    /// timer.
     #[error(
         "the step `{0}` was dropped by a timer or another event that a replay cannot repeat; use \
          the timeout of the step or the wait instead, or select it against FlowContext::sleep"
     )]
     Dropped(String),
-    /// A replay of unchanged code has taken another path.
+    /// A replay did not reach a stored step, although the handler's code has not changed.
     #[error(
         "a replay did not reach the stored step `{0}`, so the handler depends on something like \
          hash order, the clock or randomness; compute that value in a step, or use FlowContext::now"

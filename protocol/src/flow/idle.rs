@@ -68,7 +68,7 @@ impl Branches {
     ) -> (AttemptEnd, OutsideAwaits) {
         let is_cut_short = idle.is_stopping || self.is_out_of_time(now, idle.limit);
         if !self.is_idle() || (is_cut_short && idle.outside_awaits != OutsideAwaits::Absent) {
-            // A branch could make progress, but not in this attempt.
+            // A branch could still make progress, so make the flow due again at once.
             return (at_once("waiting for a slot"), OutsideAwaits::Absent);
         }
         let (reason, delay) = self.suspension(store_now).unwrap_or_default();

@@ -90,8 +90,8 @@ pub enum FlowStop {
     Replay,
     /// The deadline of the flow has passed.
     Deadline,
-    /// A step has met an error that is not a failure of its work. The handler must not mistake the
-    /// error for such a failure.
+    /// A step has hit an error outside its own work, such as a failed write. The flow stops so that
+    /// the handler cannot mistake this error for a failure of the work.
     Fault(Fault, String),
     /// The job has been cancelled.
     Cancelled,
@@ -182,7 +182,8 @@ pub struct Journal {
     frontier: Option<usize>,
     /// The waits that the handler has reached in this attempt, without getting their answers.
     unseen: SortedSet<Arc<str>>,
-    /// The deadlines that nodes have stored because they could not decode the flow.
+    /// The names of the steps that limit how long nodes pass the flow to each other. Nodes that
+    /// could not decode the flow have stored these steps.
     undecodable_deadlines: Vec<Arc<str>>,
     unsent: UnsentNotes,
     /// Set for a declared flow, which does not use `inference`.
@@ -236,8 +237,9 @@ impl Journal {
             children: 0,
             history,
         };
-        // An inherited version is stored again. Otherwise a crash in the run's first step would
-        // leave no trace, and a newer handler would raise the version of a run that has begun.
+        // Store the version of a new run even if it equals that of the previous run. Otherwise a
+        // crash in the run's first step would leave no trace that the run has begun, and a newer
+        // handler would raise its version.
         if version >= flow.version.max(1)
             && flow.run == flow.fresh_run
             && flow.steps.iter().all(is_deadline)
@@ -477,9 +479,10 @@ impl Journal {
         match self.stop {
             None => true,
             _ if kind == StepKind::Compensation => true,
-            // A branch may have received a signal, and has to act on it before the run ends.
+            // Allow work while the run is ending, because a branch may have received a signal that
+            // it still has to act on.
             Some(FlowStop::Continue(_)) if is_work => true,
-            // The enclosing step has begun, and would otherwise be cut short.
+            // Allow only nested steps, so that an enclosing step that has begun can finish.
             Some(FlowStop::Draining | FlowStop::Continue(_) | FlowStop::Postponed) => is_inside,
             Some(_) => false,
         }
@@ -558,7 +561,8 @@ impl Journal {
         self.unseen.remove(name);
         let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
         if !self.history.ranks.contains_key(name) {
-            // A node that has rejected the signal of this wait must not discard it from now on.
+            // If another node could not decode this wait's signal, store the note before any new
+            // work. The note shows that the signal was accepted, so no node discards it.
             let is_disputed = self.is_declared() && self.history.rejected.contains(name);
             self.unsent.pass(name.into(), is_concurrent || is_disputed);
         }

@@ -108,7 +108,8 @@ pub(super) enum Note {
     Began(Arc<str>),
     /// The work of a step with a compensation has returned an error, so it needs no compensation.
     Aborted(Arc<str>),
-    /// The flow is declared from this batch on. Earlier batches are from before its conversion.
+    /// The flow is a declared flow from this batch on. Any earlier batches were written while its
+    /// handler still took a `JobContext`.
     Declared,
     /// The handler has dropped this sleep or wait, which is deleted.
     Withdrawn(Arc<str>),
@@ -145,12 +146,13 @@ pub(super) struct NoteHistory {
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
     pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
-    /// The undoable steps of a declared flow whose latest try has no stored end.
+    /// The undoable steps of a declared flow whose latest try began, but stored neither a result
+    /// nor a failure.
     pub(super) interrupted: SortedSet<Arc<str>>,
     /// The latest backoff of each step that has had one.
     pub(super) backoffs: SortedMap<Arc<str>, StoredBackoff>,
-    /// The failures that have ended a declared flow. They are not replayed, but stay listed until
-    /// their steps have run again.
+    /// The failures with which a declared flow died or halted. They are not replayed, but users
+    /// still see them in the list of steps until those steps have run again.
     reopened: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) is_declared: bool,
     /// Whether a batch has a form that this release does not know.
@@ -191,7 +193,8 @@ impl NoteHistory {
         history
     }
 
-    /// Notes that a try has ended, which replaces the step's backoff or reopened failure.
+    /// Records that a new try of `step` has ended, so that the step's earlier backoff or reopened
+    /// failure no longer applies.
     fn supersede(&mut self, step: &str) {
         self.interrupted.remove(step);
         self.reopened.remove(step);
@@ -248,7 +251,8 @@ pub(super) struct UnsentNotes {
     pub(super) batches: usize,
     /// The total size of the stored and sent batches.
     pub(super) bytes: usize,
-    /// Whether [`Note::Declared`] has yet to be added. It causes no batch of its own.
+    /// Whether the next batch must begin with [`Note::Declared`]. No batch is stored for that note
+    /// alone.
     pub(super) owes_declaration: bool,
 }
 
@@ -336,7 +340,7 @@ pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
 pub(super) struct LocatedStep {
     pub(super) step: StepRecord,
     pub(super) position: usize,
-    /// The position of its [`rewind_point`], which may be beyond the last step.
+    /// The position of the step's [`rewind_point`], which may be beyond the last step.
     pub(super) rewinds_from: usize,
     /// The time of a handled failure.
     pub(super) work: Option<WorkTime>,
@@ -345,8 +349,8 @@ pub(super) struct LocatedStep {
 pub(super) fn located(steps: &[StepRecord]) -> Vec<LocatedStep> {
     let enclosures = NoteHistory::of(steps).enclosures;
     let locate = |(position, step, work): (usize, StepRecord, _)| {
-        // An unfinished step runs again anyway. Keep its batch, which records its start and the
-        // failures before it.
+        // A rewind to an unfinished step starts after the step's batch of notes. The step runs
+        // again anyway, and the batch records its start and the earlier failures.
         let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
         let inner = enclosures.get(&step.name).copied().unwrap_or(usize::MAX);
         LocatedStep {

@@ -23,9 +23,11 @@ pub(super) fn is_backoff(step: &StepRecord) -> bool {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RetryState {
     pub(super) step: Arc<str>,
-    /// Distinguishes the step's backoffs, so that storing one is idempotent.
+    /// Numbers the backoffs of one step. The number is part of the stored name, so storing the same
+    /// backoff twice has no effect.
     pub(super) serial: u64,
-    /// The run that has made the tries. After a rewind, they no longer count.
+    /// The run in which the tries were made. A rewind begins a new run, in which these tries do not
+    /// count.
     pub(super) run: u32,
     /// The number of tries that have failed.
     pub(super) failures: u32,
@@ -46,11 +48,11 @@ impl RetryState {
 #[derive(Debug)]
 pub(super) struct StoredBackoff {
     pub(super) state: RetryState,
-    /// The time that was left when the attempt began.
+    /// The remaining time of the backoff when the attempt began.
     pub(super) left: Duration,
-    /// The position among the steps that the attempt has read.
+    /// The backoff's position among the stored steps.
     pub(super) position: usize,
-    /// Whether the step has had no final result since.
+    /// Whether the backoff still applies, because the step has no final result yet.
     pub(super) is_current: bool,
 }
 

@@ -142,8 +142,8 @@ fn failed_step_is_retried_only_if_its_error_caused_the_attempt_to_fail() {
     assert_eq!(listed(&stored)[0].error.as_deref(), Some("declined"));
     assert_eq!(rewind_point(&stored, "card"), Some(stored[0].name.clone()));
 
-    // The fallback payment by wallet is stored, so an error before its replay must not retry the
-    // card.
+    // The stored `wallet` step shows that the handler has handled the failure of `card`. An error
+    // that merely comes after that failure must therefore not retry `card`.
     let expected = [
         (Origin::After(0), r#"["attempt_failed"]"#),
         (Origin::Setback(0), r#"[{"retried":"card"}]"#),
@@ -236,7 +236,7 @@ fn run_keeps_its_inherited_version_after_a_crash_in_its_first_step() {
 }
 
 #[test]
-fn backoff_deletes_the_deadline_of_a_node_that_could_not_decode_the_flow() {
+fn step_backoff_resets_the_deadline_for_finding_a_node_that_can_decode_the_flow() {
     let deadline = StepRecord::new("(undecodable at step 0)".into(), 1, 0, None, Some(0));
     let it = &mut journal(vec![deadline.clone()]);
     it.declare();

@@ -123,7 +123,7 @@ fn output_size_limit_counts_only_the_current_items_of_the_current_run() {
 }
 
 #[test]
-fn retries_regain_exactly_the_withdrawn_bytes_and_never_delete_a_current_item() {
+fn retry_frees_the_space_of_withdrawn_output_but_never_deletes_current_items() {
     const ITEMS_MAX: usize = (OUTPUT_BYTES_MAX / CHUNK_BYTES) as usize;
     let item = to_raw_value(&"x".repeat(CHUNK_BYTES as usize - ITEM_OVERHEAD - 3)).unwrap();
     for (finished, kept) in [("", 0), ("a", 4), ("b", 3)] {

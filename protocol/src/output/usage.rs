@@ -15,10 +15,11 @@ pub(super) fn item_bytes(step: Option<&str>, value: &RawValue) -> u64 {
     (value.get().len() + step.map_or(0, str::len) + ITEM_OVERHEAD) as u64
 }
 
-/// Items that can only be withdrawn together.
+/// A group of output items that a reset withdraws as a whole: all items of one step, or one item
+/// from outside steps.
 #[derive(Debug)]
 struct Extent {
-    /// The size of the whole output before the first item.
+    /// The size of the job's output before the group's first item, in bytes.
     start: u64,
     bytes: u64,
 }
@@ -31,7 +32,7 @@ pub(super) struct OutputUsage {
     loose: Vec<(u64, Extent)>,
     /// The step of the last item.
     pub(super) last_step: Option<Arc<str>>,
-    /// The size of the whole output that has been counted.
+    /// The size of all output counted so far, including withdrawn items.
     end: u64,
 }
 
@@ -62,8 +63,9 @@ impl OutputUsage {
         }
     }
 
-    /// Counts stored entries, after which the output has the size `end`. The chunks that were skipped
-    /// before them hold only more items of the last step.
+    /// Counts entries that were read from the store. `end` is the size of the output after them.
+    /// Any chunks that the caller has skipped hold only further items of `last_step`, so their size
+    /// is added to that step.
     pub(super) fn recall(&mut self, entries: &[OutputEntry], end: u64) {
         let sizes = entries.iter().map(|entry| match entry {
             OutputEntry::Item(item) => item_bytes(item.step.as_deref(), &item.value),
@@ -88,7 +90,7 @@ impl OutputUsage {
             .sum()
     }
 
-    /// Returns the size of the output before the first item that still counts.
+    /// Returns the size of the output before the first item that has not been withdrawn.
     pub(super) fn start(&self) -> u64 {
         let extents = self.steps.values().chain(self.loose.first().map(|(_, it)| it));
         extents.map(|it| it.start).min().unwrap_or(self.end)

@@ -136,7 +136,8 @@ impl OutputWriter {
             self.replace_loose(discarded.into_values().min().unwrap_or(u64::MAX));
         }
         if journal.is_declared() {
-            // A converted flow keeps its loose items, although it cannot repeat them.
+            // A declared flow cannot emit items outside steps. Keep any such items from before the
+            // flow was converted, instead of expecting the handler to repeat them.
             self.unrepeated.remove_from(0);
         }
     }
@@ -234,11 +235,13 @@ impl OutputWriter {
         self.in_flight.clone()
     }
 
-    /// Returns the threshold below which the store may delete chunks when it stores the current one.
+    /// Returns the byte position in the output before which the store may delete chunks, when it
+    /// stores the chunk in flight.
     pub fn keeps_from(&self) -> u64 {
         let end = self.in_flight.as_ref().map_or(0, |it| it.bytes);
         let Some(excess) = end.checked_sub(OUTPUT_BYTES_MAX) else { return 0 };
-        // Withdrawn items stay until their reset is stored, or a crash would lose that reset.
+        // Delete nothing while a reset is unsent. If the withdrawn items were deleted and the node
+        // then crashed, the next attempt would not know that it has to write the reset.
         let is_resetting = self.unsent.iter().any(|it| matches!(it.entry, OutputEntry::Reset(_)));
         if is_resetting { 0 } else { excess.min(self.usage.start()) }
     }

@@ -74,7 +74,7 @@ fn unchanged_state_neither_rewrites_nor_creates_a_record() {
 }
 
 #[test]
-fn unknown_field_stays_and_causes_a_handover_only_if_the_last_writer_knew_it() {
+fn actor_with_an_unknown_field_is_handed_over_only_if_the_last_writer_knew_the_field() {
     let is_handed_over = |record: &Stored| {
         Decoded::load(&Json::<Old>(PhantomData), record.clone()).unwrap().unknown_fields().is_some()
     };
@@ -296,7 +296,7 @@ fn state_with_a_possibly_renamed_field_is_rejected_instead_of_reset() {
 }
 
 #[test]
-fn field_that_is_read_under_an_alias_is_no_evidence_of_another_rename() {
+fn rename_check_does_not_treat_a_field_read_under_an_alias_as_missing() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Prepared {
@@ -359,7 +359,8 @@ fn record_without_accepted_names_skips_the_rename_check() {
     let text = r#"{"format":0,"state":{"visits":3}}"#;
     let record: Stored = Some(text.into());
     assert_eq!(change(record.clone(), |_: &mut Cents| ()), record);
-    // A timer that fires writes the record without decoding its state.
+    // The record must re-encode unchanged, because firing a timer rewrites the record without
+    // decoding its state.
     assert_eq!(&*serde_json::from_str::<StoredActor>(text).unwrap().to_json(), text);
     let record = change(record, |it: &mut Cents| it.cents += 1);
     assert_eq!(read::<Cents>(&record), r#"{"cents":1}"#);

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use super::tree::JsonTree;
 
-/// Returns the new index of each old item that is unchanged, or is the only one with its `id`.
+/// Returns the index in `new` of each item of `old`. An item is recognized if it is unchanged, or
+/// if no other item of either list has the same `id` field.
 ///
-/// Equal items match in order. If some of them are gone, none matches, because it is impossible to
-/// tell which ones remain.
+/// Equal items are paired in order. If `new` has fewer copies of an item than `old`, no copy is
+/// paired, because it is impossible to tell which ones remain.
 pub(super) fn after_change(old: &[JsonTree<'_>], new: &[JsonTree<'_>]) -> Vec<Option<usize>> {
     let mut positions = vec![None; old.len()];
     for [before, after] in groups([old, new], |it| Some(it.digest)) {
@@ -39,10 +40,10 @@ fn groups<'a>(
     groups.into_values()
 }
 
-/// Returns the index that each stored item has after decoding and encoding.
+/// Returns the index that each stored item has after the list is decoded and encoded again.
 ///
-/// That can add defaults and replace aliases, which does not count as a change. The items keep
-/// their positions, unless the list is decoded as a set.
+/// This round trip can add default fields and replace aliases, and such an item still counts as
+/// unchanged. The items keep their positions, unless the list is decoded as a set.
 pub(super) fn after_recoding(old: &[JsonTree<'_>], new: &[JsonTree<'_>]) -> Vec<Option<usize>> {
     if old.len() == new.len() && old.iter().zip(new).all(|(old, new)| agree(old, new)) {
         (0..old.len()).map(Some).collect()
@@ -51,8 +52,8 @@ pub(super) fn after_recoding(old: &[JsonTree<'_>], new: &[JsonTree<'_>]) -> Vec<
     }
 }
 
-/// Returns `true` if the fields that both values have are equal. A nested list may be a set too, so
-/// only its scalars are compared, in any order.
+/// Returns `true` if the two values are equal in the fields that both have. A nested list may be a
+/// set, whose order can change, so only its length and its unordered scalars are compared.
 pub(super) fn agree(old: &JsonTree<'_>, new: &JsonTree<'_>) -> bool {
     let scalars = |list: &JsonTree<'_>| {
         let scalars = list.children.iter().filter(|it| !it.is_object() && !it.is_list());

@@ -1,4 +1,4 @@
-//! Decodes JSON as `serde_json` does, and notes how the type uses it.
+//! Decodes JSON as `serde_json` does, and records which fields the target type accepts or skips.
 //!
 //! A derived `Deserialize` passes the names that a struct accepts, aliases included, to
 //! `deserialize_struct`. It skips the value of any other field with `deserialize_ignored_any`.
@@ -19,10 +19,12 @@ type Names = &'static [&'static str];
 pub struct Observations {
     /// The memory addresses of the skipped values within the text, in ascending order.
     pub(super) skipped: RefCell<Vec<usize>>,
-    /// The accepted names of each struct whose object lacked one of them.
+    /// For each struct whose JSON object lacked an accepted field name, all names that the struct
+    /// accepts.
     accepted: RefCell<Vec<Names>>,
-    /// Whether a value was read without a type. serde buffers values that way for `flatten` and for
-    /// enums that are untagged or have a `tag`, and the use of that buffer cannot be observed.
+    /// Whether any value was read with `deserialize_any`. serde uses that method to buffer values
+    /// for `flatten`, and for enums that are untagged or have a `tag`. It is not observable which
+    /// of the buffered fields the type then skips.
     pub(super) has_untyped: Cell<bool>,
 }
 
@@ -51,10 +53,11 @@ impl Observations {
     }
 }
 
-/// Wraps a deserializer, a seed, or the access to a list or an enum.
+/// Wraps a serde `Deserializer`, `DeserializeSeed`, `SeqAccess`, `EnumAccess` or `VariantAccess`,
+/// so that the values nested in it are observed too.
 struct Observed<'a, T>(T, &'a Observations);
 
-/// Wraps a visitor. The names are empty unless it expects a struct.
+/// Wraps a visitor. If the visitor expects a struct, `Names` lists the struct's field names.
 struct ObservedVisitor<'a, V>(V, &'a Observations, Names);
 
 struct ObservedMap<'a, M> {
@@ -191,8 +194,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for ObservedMap<'_, A> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        // A value with a skipped field inside is not counted either. That only causes a needless
-        // note.
+        // Count the value as present only if nothing was skipped while reading it. This misses a
+        // value that contains a skipped field, but at worst the struct's names are then recorded
+        // needlessly.
         let skipped = self.seen.skipped.borrow().len();
         let value = self.inner.next_value_seed(Observed(seed, self.seen));
         self.present += usize::from(self.seen.skipped.borrow().len() == skipped);

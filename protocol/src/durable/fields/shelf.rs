@@ -1,5 +1,5 @@
-//! Reads the *shelf*, in which nodes of version 0.1.3 store unknown fields outside the state. The
-//! next change of the state moves them back into it.
+//! Reads the *shelf*, a part of an actor's record in which nodes of version 0.1.3 store unknown
+//! fields. The next change of the state moves those fields back into the state.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -11,7 +11,7 @@ use crate::sorted::SortedSet;
 /// The fields on a record's shelf.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShelvedFields {
-    /// Required by the nodes that write shelves.
+    /// Kept because nodes of version 0.1.3 require this field.
     since_ms: u64,
     fields: Vec<ShelvedField>,
 }
@@ -29,9 +29,11 @@ impl ShelvedFields {
         self.fields.iter().map(|it| it.name.clone()).collect()
     }
 
-    /// Returns `state` with the shelved fields that `decode` accepts, which leaves out a field that
-    /// now has another type. Fails if a field is the alias of one that is set, because either value
-    /// may matter.
+    /// Adds the shelved fields to `state`, except those that `decode` rejects, for example because
+    /// their type has changed.
+    ///
+    /// Fails if a shelved field is an alias of a field that the state already has, because either
+    /// of the two values may be the right one.
     pub(in crate::durable) fn restore(
         &self,
         mut state: Box<RawValue>,

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::sorted::OrderBy;
 
-/// The depth below which values are not indexed. `serde_json` decodes nothing deeper.
+/// The maximum nesting depth that is indexed. `serde_json` decodes nothing deeper.
 const DEPTH_MAX: usize = 128;
 
 /// A JSON value.
@@ -118,7 +118,8 @@ impl<'a> Parser<'a, '_> {
     }
 }
 
-/// Changes to a JSON text that do not overlap. An empty range adds a field.
+/// Non-overlapping changes to a JSON text, each a byte range and its replacement. An empty range
+/// adds a field.
 #[derive(Default)]
 pub(super) struct JsonEdits(Vec<(Range<usize>, String)>);
 

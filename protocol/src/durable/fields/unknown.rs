@@ -1,4 +1,5 @@
-//! Finds the unknown and the renamed fields of a state, and copies the unknown ones to its next value.
+//! Finds the unknown and the renamed fields of a state, and carries the unknown fields over when
+//! the state changes.
 //!
 //! A field that disappears when the state is decoded and encoded is not necessarily unknown: it may
 //! have an alias, or be omitted when empty. Keeping such a field would resurrect an old value. A
@@ -22,8 +23,8 @@ const MARK: &str = "meshwork probe";
 pub(in crate::durable) struct UnknownFields {
     /// The value's own unknown fields, each with its JSON.
     own: Vec<(String, String)>,
-    /// The children that contain unknown fields, by their index in the [`JsonTree`] of the state as
-    /// its type encodes it.
+    /// The nested values that contain unknown fields. Each index refers to the children in the
+    /// [`JsonTree`] of the re-encoded state, not of the stored state.
     nested: Vec<(usize, UnknownFields)>,
 }
 
@@ -32,7 +33,8 @@ impl UnknownFields {
         self.own.is_empty() && self.nested.is_empty()
     }
 
-    /// Returns `new` with these fields of the state `old`. Both are as their type encodes them.
+    /// Adds these unknown fields, which belong to the state `old`, to the changed state `new`.
+    /// `old` and `new` are encoded by the actor's type, so neither contains the fields yet.
     pub(in crate::durable) fn copy(&self, old: &RawValue, new: Box<RawValue>) -> Box<RawValue> {
         if self.is_empty() {
             return new;
@@ -70,11 +72,11 @@ pub(in crate::durable) struct Comparison<'a> {
     pub(in crate::durable) recoded: &'a RawValue,
     /// The observations from decoding `stored`.
     pub(in crate::durable) seen: &'a Observations,
-    /// Decodes and encodes another text.
+    /// Decodes a JSON text with the actor's type, and encodes the result again.
     pub(in crate::durable) recode: &'a dyn Fn(&str) -> Option<Box<RawValue>>,
-    /// The names that the writer's structs accepted.
+    /// The field names that each struct accepted on the node that wrote the state.
     pub(in crate::durable) accepted_by_writer: &'a [Vec<String>],
-    /// The names of the fields that the writer did not know.
+    /// The names of the fields that were unknown to the node that wrote the state.
     pub(in crate::durable) unknown_to_writer: &'a SortedSet<String>,
 }
 
@@ -120,8 +122,9 @@ impl Comparison<'_> {
         Ok(found)
     }
 
-    /// Fails if the object with the field `unknown` lacks a name that its writer accepted, and for
-    /// which the reader would write a default.
+    /// Fails if the field `unknown` seems to have been renamed. The sign of a rename is a second
+    /// field name that the state's writer also accepted, that is missing from `stored`, and that
+    /// this node's type fills with a default.
     fn check_rename(
         &self,
         stored: &JsonTree<'_>,
@@ -147,8 +150,9 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the addresses of the values that the type skips where that cannot be observed. The
-    /// type skips a value if it accepts [`PROBE`] in its place.
+    /// Finds the values that the type skips inside serde's buffers, where skipping cannot be
+    /// observed, and returns their addresses. A value counts as skipped if the type ignores
+    /// [`PROBE`] in that value's place.
     fn probe(&self, stored: &JsonTree<'_>, recoded: &JsonTree<'_>) -> Vec<usize> {
         let mut dropped = Dropped::new();
         find_dropped(stored, recoded, 0, &mut dropped);
@@ -168,8 +172,8 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns one of `names` that the reader has filled with a default, rather than with a value that
-/// it has read under an alias.
+/// Returns one of `names` that is missing from `stored` and has got a default value in `recoded`. A
+/// field that got its value through an alias does not count.
 fn find_reset<'n>(
     names: &'n [String],
     stored: &JsonTree<'_>,

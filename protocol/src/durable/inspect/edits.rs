@@ -65,7 +65,7 @@ pub fn checked_key(tenant: &Tenant, address: &str) -> Result<StateKey, ActorErro
 
 /// Returns the stored state that replaces `old`. It keeps the timers and, by default, the format.
 ///
-/// The version changes even if the state does not. Otherwise an unchanged version would reveal that
+/// The version changes even if the state does not, because an unchanged version would reveal that
 /// an operator has guessed a redacted value correctly.
 ///
 /// # Errors
@@ -86,7 +86,8 @@ pub fn replacement(
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
     let old = old.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
-    // Keep the evidence of renames, because an edited state can still contain a renamed field.
+    // Keep the data for the rename check (`accepted` and `guarded`), because an edited state can
+    // still contain a renamed field.
     let (timers, accepted, guarded) =
         old.map(|it| (it.timers, it.accepted, it.guarded)).unwrap_or_default();
     let record = StoredActor { accepted, guarded, ..StoredActor::new(format, state, timers) };

@@ -69,7 +69,7 @@ impl<'a> ActorListing<'a> {
     pub fn read(&mut self, rows: &[ActorRow]) {
         for (key, row) in self.unread.drain(..rows.len()).zip(rows) {
             self.units += row.timers.len() + row.bytes() / 1_024 + row.messages / 8;
-            // The actor may have gone since its key was found.
+            // Skip an actor that has neither a state nor a message any more.
             if row.state.record.is_some() || row.first.is_some() {
                 self.actors.push((summarize(key, row).0, row.first));
             }

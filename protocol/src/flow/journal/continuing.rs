@@ -1,9 +1,9 @@
 //! Divides a flow's signals between the run that ends and the next one.
 //!
-//! The handler fixes the next run's arguments when it reaches [`CONTINUE_STEP`]. They cannot reflect
-//! a signal that another branch gets afterwards, so such a signal is withheld from the handler, and
-//! the store makes it unread again. A declared flow has [withdrawn](Journal::withdraw) its waits by
-//! then.
+//! The next run's arguments are final once the handler reaches [`CONTINUE_STEP`]. They cannot
+//! reflect a signal that another branch gets afterwards, so such a signal is withheld from the
+//! handler, and the store makes it unread again. A declared flow has [withdrawn](Journal::withdraw)
+//! its waits by then.
 
 use std::sync::Arc;
 

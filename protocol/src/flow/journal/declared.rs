@@ -1,8 +1,9 @@
 //! The rules that apply only to a *declared* flow, whose handler takes a `FlowContext`.
 //!
-//! Such a handler gets only final results. A failure is *followed* once the handler has asked for
-//! another step, and is replayed from then on. The failures that are not followed when the flow dies
-//! or halts are reopened, for an operator's retry.
+//! Such a handler sees only the final result of each step, never the error of a try that will be
+//! repeated. A step's failure is *followed* once the handler has requested another step. From then
+//! on, every replay returns that failure. When the flow dies or halts, the failures that are not
+//! followed are *reopened*: their steps run again if an operator retries the flow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ impl Journal {
         self.declared.is_some()
     }
 
-    /// Notes that the handler asks for a step, which is [entered](Self::enter) later or never.
+    /// Records that the handler has requested a step. The step is [entered](Self::enter) later,
+    /// unless the handler drops it first.
     ///
     /// # Errors
     /// Returns a [`StepError`] if the name is already used, even by a failed or dropped step.
@@ -43,10 +45,11 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes that the handler has dropped a step, which is no longer active. No other step waits
-    /// for its replay.
+    /// Records that the handler has dropped a step, so that other steps no longer wait for that
+    /// step to be replayed.
     pub fn abandon(&mut self, name: &str) {
-        // The result that has caused the drop must come first in every replay.
+        // Store the order of the results so far. Every replay then delivers the result that caused
+        // the drop first, and drops the same step.
         self.unsent.mark_urgent();
         let failure = self.history.failures.get_mut(name).and_then(VecDeque::pop_front);
         let (rank, position) = match (failure, self.steps.get(name)) {
@@ -65,8 +68,9 @@ impl Journal {
         self.frontier.take_if(|last| *last == position);
     }
 
-    /// Deletes an [abandoned](Self::abandon) sleep or wait, which has no write in flight. Its signal
-    /// is back in the mailbox before another step begins.
+    /// Deletes an [abandoned](Self::abandon) sleep or wait, which must have no write in flight. If
+    /// the wait has received a signal, the signal returns to the mailbox before another step
+    /// begins.
     pub fn withdraw(&mut self, name: &Arc<str>) {
         if self.steps.remove(name).is_some() {
             self.push_lasting(Note::Withdrawn(name.clone()));
@@ -78,8 +82,8 @@ impl Journal {
         self.unsent.push(note);
     }
 
-    /// Returns how many of this attempt's notes have to be stored even if no step follows them.
-    /// These are final failures and withdrawals.
+    /// Returns how many of this attempt's notes have to be stored even if no further step begins.
+    /// Those notes record the final failures of steps, and deleted sleeps and waits.
     pub fn lasting_notes(&self) -> usize {
         self.declared.as_ref().map_or(0, |it| it.lasting_notes)
     }
@@ -92,7 +96,8 @@ impl Journal {
         }
     }
 
-    /// Reopens the failures that are not followed. Only an operator runs the flow after this.
+    /// Forgets the failures after which the handler requested no further step, so that an
+    /// operator's retry runs the failed steps again. Called when the flow dies or halts.
     pub(super) fn reopen_last_failures(&mut self) {
         let Some(declared) = &mut self.declared else { return };
         for (name, work) in std::mem::take(&mut declared.last_failures) {
@@ -117,7 +122,8 @@ impl Journal {
             Ok(Recorded::Dead { error, .. }) if FatalMistake::matches(&error) => Some(error),
             _ => None,
         });
-        // The flow may have acted on such an outcome before it was converted.
+        // Accept an outcome that an earlier attempt has already passed to the handler. The flow may
+        // have acted on it before the flow was converted to a declared one.
         let is_past = self.is_replayed(name) && self.history.ranks.contains_key(name);
         if let Some(error) = mistake.filter(|_| !is_past) {
             self.reopen(name.into(), None);

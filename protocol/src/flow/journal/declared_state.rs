@@ -16,11 +16,11 @@ pub(super) enum FailedWork {
 pub(super) struct Declared {
     /// The names that the handler has asked for.
     pub(super) asked: SortedSet<Arc<str>>,
-    /// The failures that are not followed.
+    /// The failures after which the handler has requested no further step.
     pub(super) last_failures: Vec<(Arc<str>, FailedWork)>,
     /// The waits whose signals no node has decoded, each with its answer.
     pub(super) malformed: Vec<(Arc<str>, Arc<str>)>,
-    /// The number of notes that have to be stored even if no step follows them.
+    /// The number of notes that have to be stored even if no further step begins.
     pub(super) lasting_notes: usize,
     pub(super) replays_every_step: bool,
 }

@@ -1,8 +1,8 @@
 //! Infers which failures a handler with a `JobContext` has dealt with, and which ended its attempt.
 //!
-//! The inference can be wrong, because a handler does not declare either. It is kept so that the
-//! deprecated steps of `JobContext` behave as released. Do not extend it: a
-//! [declared](super::declared) flow needs none of it.
+//! The inference can be wrong, because such a handler does not state which failures it has handled.
+//! The inference is kept so that the deprecated steps of `JobContext` behave as released. Do not
+//! extend it: a [declared](super::declared) flow needs none of it.
 //!
 //! Each method that adds an observed failure returns the number that identifies that failure.
 

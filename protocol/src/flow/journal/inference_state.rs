@@ -183,8 +183,8 @@ impl ObservedFailures {
     }
 }
 
-/// The offsets and hashes of the stored output items from outside steps that an attempt has not yet
-/// emitted again. An equal item is taken for a repeat.
+/// The output items that earlier attempts emitted outside steps, and that this attempt has not
+/// emitted again yet. Each entry has the item's offset and a hash by which a repeat is recognized.
 #[derive(Debug, Default)]
 pub(crate) struct UnrepeatedItems(VecDeque<(u64, u64)>);
 
@@ -197,7 +197,7 @@ impl UnrepeatedItems {
         self.0.front().map(|it| it.0)
     }
 
-    /// Removes the first item and returns `true`, if `value` repeats it.
+    /// If `value` equals the first item, removes that item and returns `true`.
     pub(crate) fn take_repeat(&mut self, value: &RawValue) -> bool {
         self.0.front().is_some_and(|it| it.1 == xxh3_64(value.get().as_bytes()))
             && self.0.pop_front().is_some()

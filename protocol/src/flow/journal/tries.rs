@@ -46,8 +46,9 @@ impl Journal {
         (!left.is_zero()).then_some(left)
     }
 
-    /// Returns `true` if a crash has interrupted a try of this undoable step. That try is repeated
-    /// even if the handler drops the step, because only its result can undo its effect.
+    /// Returns `true` if a crash has interrupted a try of this undoable step. The try may have had
+    /// an effect, and the compensation needs the step's result. The try is therefore repeated even
+    /// if the handler drops the step.
     pub fn owes_try(&self, name: &str) -> bool {
         self.history.interrupted.contains(name) && !self.has_fault()
     }
@@ -91,7 +92,8 @@ impl Journal {
         let serial = self.history.backoffs.get(name).map_or(0, |it| it.state.serial + 1);
         let state = RetryState { step: name.into(), serial, run: self.run, failures, error };
         let mut request = state.request(claim, delay);
-        // This node can run the flow, so the next node that cannot must pass it on again.
+        // This node can decode the flow, so delete the deadlines stored by nodes that could not.
+        // The next such node then gets a new deadline for passing the flow on.
         request.forgets.append(&mut self.undecodable_deadlines);
         let stored = StoredBackoff { state, left: Duration::ZERO, position: 0, is_current: true };
         self.history.backoffs.insert(name.into(), stored);

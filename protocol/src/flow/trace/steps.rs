@@ -54,7 +54,8 @@ impl Recording<'_> {
             at_ms = step.at_ms.max(at_ms);
             let (mut bar, registration) = self.step(step, &family);
             if let Some(work) = work {
-                // The node's clock may be ahead of the store's.
+                // Cap the end at the time when the step was stored, because the node's clock may be
+                // ahead of the store's.
                 let end_ms = work.ended_ms.min(step.at_ms);
                 (bar.start_ms, bar.end_ms) = (end_ms.saturating_sub(work.ran_ms), Some(end_ms));
             }

@@ -15,7 +15,8 @@ macro_rules! releases {
         #[derive(Default, Serialize, Deserialize)]
         struct $name {
             id: Option<u64>,
-            /// Accepted but omitted by all releases, which is no evidence of a rename.
+            /// Every release accepts this field but never writes it. Its absence must not be
+            /// mistaken for a rename.
             #[serde(skip_serializing_if = "Option::is_none")]
             coupon: Option<u64>,
             $($(#[$option])* $field: Option<u64>,)*
@@ -134,7 +135,8 @@ fn releases_and_rollbacks_lose_no_field_and_refuse_only_a_rollback_past_a_rename
         let (mut rng, mut record) = (Rng::with_seed(seed), Stored::None);
         let mut model =
             json!({ "plain": {}, "map": {}, "list": [], "external": { "Row": { "row": {} } } });
-        // Half of the runs have no value that serde buffers, and so never probe.
+        // serde buffers these three kinds of value, so their unknown fields must be found by
+        // probing. Leave them out of half of the runs, to test decoding without probes too.
         for (name, row) in [
             ("tagged", json!({ "kind": "Row" })),
             ("untagged", json!({})),
@@ -154,7 +156,7 @@ fn releases_and_rollbacks_lose_no_field_and_refuse_only_a_rollback_past_a_rename
                 );
                 continue;
             }
-            // The actor is idle during this release, or stays in memory for some turns.
+            // Run zero to two turns under this release, without reloading the actor in between.
             let mut actor = loaded.expect(&context);
             for _ in 0..rng.u8(..3) {
                 edit(&mut model, columns, &mut rng);
