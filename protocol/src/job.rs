@@ -428,8 +428,9 @@ pub enum AttemptEnd {
         /// The delay before the job runs again.
         delay: Duration,
     },
-    /// The node lacked something that the handler needs, such as a thread, and did not call it. Or
-    /// a flow is in a [`StepBackoff`]. The error is recorded, but the attempt does not count.
+    /// The handler was not called because the node lacked a resource, such as a thread, or a flow
+    /// is waiting to retry a step ([`StepBackoff`]). The error is recorded, but the attempt does
+    /// not count.
     NotStarted {
         /// The error message.
         error: String,
@@ -507,7 +508,7 @@ pub enum Disposition {
 }
 
 impl Disposition {
-    /// Returns the size of recording this, in the units that bound a commit.
+    /// Returns the cost of storing this disposition, in the units that limit the size of a commit.
     pub fn units(&self) -> usize {
         1 + self.text().len() / 1_024
     }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The number of random bits in a token. The bits above them hold the time.
 const RANDOM_BITS: u32 = 22;
 
-/// A number that a node draws when it starts. Tokens that were drawn later are greater, as far as
-/// the clocks agree.
+/// A number that identifies one process of a node, generated at startup. A later process has a
+/// greater token, provided that the clocks agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProcessToken([u8; 8]);
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_form_round_trips_with_either_part_missing() {
+    fn process_id_round_trips_without_a_token_or_without_a_local_name() {
         let token = Some(ProcessToken::new(1, 10));
         for (token, name, stored) in [
             (token, Some("boot 1 2 3"), "#000000000040000a boot 1 2 3"),

@@ -43,8 +43,8 @@ pub struct Flow {
     /// output, or the read or commit of an actor's turn.
     #[serde(default)]
     pub store_waits: Histogram,
-    /// The total time in which at least one of those operations was waiting. Dividing the sum of
-    /// `store_waits` by this gives the tenant's mean backlog while it waits.
+    /// The total time during which at least one store operation was waiting. The sum of
+    /// `store_waits` divided by this time is the mean number of operations that waited at once.
     #[serde(default)]
     pub store_pending: Duration,
 }

@@ -1,19 +1,21 @@
 //! Measures the time in which a tenant has operations that wait for the store.
 //!
 //! A long wait alone does not show whether a tenant is delayed by others or by its own backlog. So
-//! a tenant has two totals: the sum of its waits, and its *pending time*, in which overlapping waits
-//! count once. Their ratio is the tenant's mean backlog while it waits. The ratio is about 1 for a
-//! tenant that sends one job at a time, and 1,000 for one that sends rare batches of 1,000.
+//! a tenant has two totals: the sum of its waits, and its *pending time*, in which overlapping
+//! waits count once. Their ratio is the mean number of operations that wait at once. The ratio is
+//! about 1 for a tenant that sends one job at a time, and 1,000 for one that sends rare batches of
+//! 1,000.
 //!
-//! Only answers are reported here, so an abandoned operation leaves no state behind.
+//! A wait is recorded only when the store answers, so an abandoned operation leaves no state
+//! behind.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The maximum number of periods that are remembered per tenant. If one wait outlasts more separate
-/// waits of its tenant than this, its beginning is missing from the pending time.
+/// The maximum number of periods that are remembered per tenant. A wait that spans more periods
+/// than this is undercounted: its beginning is left out of the pending time.
 const PERIODS_MAX: usize = 256;
 
 /// The recent periods in which at least one operation of a tenant was waiting for the store.
@@ -25,8 +27,8 @@ pub struct PendingPeriods {
 }
 
 impl PendingPeriods {
-    /// Adds a wait that ends `now`, and returns the part of it that no earlier wait has covered.
-    /// `now` must not decrease between calls.
+    /// Adds a wait from `since` to `now`, and returns how much of that time overlaps no earlier
+    /// wait. `now` must not decrease between calls.
     pub fn add(&mut self, since: Instant, now: Instant) -> Duration {
         let (mut since, mut covered) = (since.max(self.forgotten_until), Duration::ZERO);
         while let Some(&(start, end)) = self.periods.back().filter(|(_, end)| *end >= since) {

@@ -1,4 +1,5 @@
-//! Detects whether several tenants use a resource. Large batches delay nobody else while only one does.
+//! Detects whether several tenants use a resource. While only one tenant does, its batches can be
+//! large without delaying anyone else.
 
 use super::bounds::TENANT_ACTIVE_FOR;
 use crate::id::Tenant;

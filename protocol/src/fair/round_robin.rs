@@ -204,7 +204,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         let waiting = self.spent.iter().filter_map(|tenant| self.accounts.get(tenant));
         let rounds = match self.newcomers.is_empty() {
             true => waiting.map(rounds).min().unwrap_or(1).max(1),
-            // Newcomers have work, so skipping rounds would forgive debts at their expense.
+            // Advance by only one round while newcomers have work. Skipping rounds would forgive
+            // the other tenants' debts at the newcomers' expense.
             false => 1,
         };
         self.round += rounds.unsigned_abs();

@@ -103,8 +103,8 @@ pub const LOOKUP_JOBS_MAX: usize = 512;
 /// that they have finished. With [`AWAITS_MAX`] awaited jobs, each is looked up every 32 s.
 pub const LOOKUP_ROTATION_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
-/// The period by which watches expire. A watch is another process's request to be notified when a
-/// job finishes. A node keeps it for one to two periods, so this must exceed
+/// The interval at which a node drops old watches. A watch is another process's request to be
+/// notified when a job finishes. A node keeps a watch for one to two intervals, so this must exceed
 /// `WATCH_AGAIN`.
 pub const WATCH_TERM: Duration = Duration::from_secs(30);
 

@@ -61,8 +61,8 @@ impl FloodFilter {
         count <= LOGGED_PER_PERIOD
     }
 
-    /// Begins a new period. For each kind and handler with failures that were not admitted, returns
-    /// their number and the last of them.
+    /// Begins a new period, and returns the summaries of the previous one. Each summary covers one
+    /// kind and handler, and has the number of failures that were not logged, and the last failure.
     pub fn end_period(&mut self) -> Vec<(u64, JobFailure)> {
         let all = std::mem::take(&mut self.0).into_values();
         let floods = all.filter(|(count, _)| *count > LOGGED_PER_PERIOD);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_and_handler_has_its_own_allowance_in_each_period() {
+    fn logged_failures_are_limited_per_kind_handler_and_period() {
         let mut filter = FloodFilter::default();
         for _ in 0..2 {
             let jobs = [(Dead, "a", 200), (Halted, "a", 11), (Dead, "b", 10), (Dead, "c", 1)];

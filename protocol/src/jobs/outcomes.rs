@@ -347,7 +347,8 @@ impl Outcomes {
                 self.ends_here |= self.waiting.contains_key(&job);
                 self.succeeded(now, job, recorded);
             }
-            // The job may have been retried since, and a caller may be waiting for the new outcome.
+            // Read any other outcome from the store. The job may have been retried since, and a
+            // caller may be waiting for the new outcome.
             _ => self.may_have_ended([job]),
         }
     }

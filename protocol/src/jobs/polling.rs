@@ -378,7 +378,7 @@ impl ClaimPoller {
             let due_at = if is_quiet { self.checks.quiet_until } else { Instant::FAR_FUTURE };
             self.empty = Some((now, due_at));
         } else if trigger.priority.is_some() && priorities().min() >= trigger.priority {
-            // More jobs of the reported priority may wait.
+            // Claim again, because more jobs of the reported priority may be waiting.
             self.changed(trigger.priority);
         }
         is_empty

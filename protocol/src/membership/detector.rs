@@ -265,7 +265,8 @@ impl Detector {
 
     fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
         self.check_for_stall(now);
-        // A connection that loops back to this node proves nothing about its peers.
+        // Count the ping as failed if this node answered it itself, because that proves nothing
+        // about the peer.
         let Some(by) = by.filter(|by| by.node != self.me().id) else {
             self.probes.stream_failed(now, id);
             return;
@@ -713,7 +714,7 @@ impl Detector {
 
     /// Sends a gossip round, if one is due and updates are pending.
     fn send_gossip(&mut self, now: Instant) {
-        // In a mesh of two, there is no third member to gossip about.
+        // Skip the round in a mesh of two, where there is no third member to gossip about.
         let has_readers = !self.composer.queue.is_empty() && self.members() > 2;
         if self.gossip_at.take_if(|at| *at <= now).is_none() || !has_readers {
             return;

@@ -372,7 +372,7 @@ impl Members {
         }
         let me = Member { generation, incarnation: Incarnation(0), ..self.me().clone() };
         (self.phase, self.asked) = (JoinPhase::Joining { asked: None }, None);
-        // Responses to joins under the old generation do not apply to the new one.
+        // Forget the pending joins, whose responses apply only to the old generation.
         self.dials
             .retain(|_, d| !matches!(d.purpose, DialPurpose::Seed { .. } | DialPurpose::Join));
         self.put(now, me);

@@ -217,7 +217,7 @@ impl Attention {
         }
     }
 
-    /// Sets a remedy that is too general to lengthen the message with.
+    /// Sets the remedy without appending it to the message. Use this for general advice.
     pub(super) fn with_hint(self, remedy: &str) -> Self {
         Self { remedy: Some(format!("{remedy}.")), ..self }
     }

@@ -170,7 +170,8 @@ impl Count {
             }
         }
         if self.round.is_empty() {
-            // The index is ordered by priority and tenant, so the oldest job may not have been read.
+            // Finally, look up the oldest job of each incompletely read lane. The index is ordered
+            // by priority and tenant, so the scans may have missed that job.
             self.depth = None;
             let lanes = self.open_lanes(CensusPart::Queued);
             self.plan(

@@ -200,7 +200,8 @@ impl Redactor<'_> {
     }
 
     fn rewritten(&mut self, json: &str, owner: Option<&str>, part: DataKind) -> String {
-        // The rules cannot inspect a text that is nested too deeply to parse.
+        // Hide the whole text if it cannot be parsed, for example because it is nested too deeply.
+        // The rules cannot inspect such a text.
         let Ok(mut value) = serde_json::from_str::<Value>(json) else {
             self.has_hidden = true;
             return hidden_json();

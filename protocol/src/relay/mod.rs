@@ -149,7 +149,8 @@ impl StoreRoute {
     }
 
     fn hint(&mut self, to: Option<NodeId>, hint: Hint) {
-        // If this node receives no notifications, its peers probably do not either.
+        // Drop the hint if this node receives no notifications, because its peers then probably
+        // receive none either.
         if self.is_listening {
             self.notifier.push(to, hint);
         }

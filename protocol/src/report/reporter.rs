@@ -120,7 +120,8 @@ impl Reporter {
         if is_stored && !has_rates {
             return None;
         }
-        // A write that fails may still have replaced the stored report.
+        // Treat the stored report as unknown until the write is confirmed, because even a failed
+        // write may have replaced it.
         self.stored = None;
         Some(report)
     }

@@ -71,7 +71,8 @@ impl ScheduleRun {
     /// Turns `spec` into the job of this run.
     pub fn new_job(self, mut spec: JobSpec, affinity: NodeId) -> NewJob {
         (spec.id, spec.origin) = (self.job, schedule_origin());
-        // The quiet period of a debounced job decides when it is due.
+        // Leave the due time of a debounced job unchanged, because its quiet period determines that
+        // time.
         if spec.terms.debounce.is_none() {
             spec.due = Due::At { unix_ms: self.at_ms };
         }

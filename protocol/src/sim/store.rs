@@ -147,7 +147,8 @@ pub(super) struct SimStore {
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
     pub(super) parents: BTreeMap<JobId, (JobId, ChildKind)>,
-    /// The steps that each flow discarded when it continued in a new run, except unseen waits.
+    /// The steps that each flow discarded when it continued in a new run, except for waits whose
+    /// answers the handler never received.
     pub(super) past_steps: BTreeMap<JobId, Vec<StepRecord>>,
     /// Every job that a request has tried to insert, with its insertion order and its last known
     /// row.
@@ -299,7 +300,7 @@ impl SimStore {
     pub(super) fn take_changes(&mut self) -> Vec<RowChange> {
         let mut changes = Vec::new();
         for job in self.table.take_written() {
-            // No request names the successor of a flow.
+            // The job may be unknown here, because the store inserts a flow's successor by itself.
             let next = self.rows.len();
             let (position, known) = self.rows.entry(job).or_insert((next, None));
             let after = self.table.status_of(&job);

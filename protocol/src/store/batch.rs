@@ -9,8 +9,8 @@
 //!
 //! - Each request is either in exactly one batch or rejected.
 //! - A batch holds the waiting lease operations, and one batch of a [`FairQueue`].
-//! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations and as many
-//!   units of quiet tenants are admitted.
+//! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations and the
+//!   requests of tenants with few queued units are admitted, the latter up to twice that bound.
 //! - A flood cannot postpone a commit. Once [`WAITING_UNITS_MAX`] units have arrived since the last
 //!   commit, the next commit runs before more requests are accepted.
 //!

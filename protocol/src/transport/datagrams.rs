@@ -97,7 +97,7 @@ impl Datagrams {
     /// Validates and decodes the datagram in `bytes`, which may be overwritten.
     ///
     /// # Errors
-    /// [`DatagramError`]: it is to be dropped without an answer.
+    /// Returns a [`DatagramError`] if the datagram must be dropped without an answer.
     pub fn incoming(
         &mut self,
         now: Instant,

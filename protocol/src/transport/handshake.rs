@@ -114,7 +114,8 @@ impl Local {
 /// Decodes and validates the length of a handshake frame.
 ///
 /// # Errors
-/// [`StreamError::Foreign`] above [`HANDSHAKE_BYTES_MAX`]: no more is read of a peer that has proven nothing.
+/// Returns [`StreamError::Foreign`] if the length exceeds [`HANDSHAKE_BYTES_MAX`], which limits how
+/// much is read from an unauthenticated peer.
 pub fn handshake_len(header: [u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamError> {
     let length = u32::from_be_bytes(header) as usize;
     if length > HANDSHAKE_BYTES_MAX { Err(StreamError::Foreign) } else { Ok(length) }

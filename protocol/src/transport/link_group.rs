@@ -1,15 +1,17 @@
 //! Lets nodes link only if they use the same live database.
 //!
-//! Two nodes link once each has found the other's token in its own store. A copy of a database has
-//! the tokens of the original's running processes. But no process that starts on the copy has its
-//! token in the original, so one of the two lookups fails.
+//! Each process stores a unique *token* with its lease. Two nodes link once each has found the
+//! other's token in its own store. A copy of a database has the tokens of the original's running
+//! processes. But no process that starts on the copy has its token in the original, so one of the
+//! two lookups fails.
 //!
 //! Nodes that have linked, directly or through others, form a *link group*, which is named after
 //! its oldest token. Every datagram and handshake states the sender's group. Peers of one group need
 //! no lookup, so their link lasts through outages of the store.
 //!
 //! Invariant: a node accepts a group only if it has founded that group, or has linked with one of
-//! its nodes. Groups are never read from the store, so a copy cannot confer one.
+//! its nodes. Groups are never read from the store, so copying a database does not make a node part
+//! of a group.
 
 use std::collections::VecDeque;
 
@@ -20,8 +22,8 @@ use crate::store::LeaseRow;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{Credentials, PeerCheck, StreamError};
 
-/// The number of its former groups that a node still accepts. A peer of a forgotten group only
-/// costs another lookup.
+/// How many of its former link groups a node still accepts. Forgetting a group is harmless: a peer
+/// of that group is just looked up in the store again.
 const FORMER_GROUPS_MAX: usize = 16;
 
 /// One node's evidence about which peers use its database.
@@ -31,7 +33,8 @@ pub struct LinkGroup {
     /// The groups that have merged into the current one, newest first. Their other nodes may not
     /// have learned of the merge yet.
     former: VecDeque<ProcessToken>,
-    /// The generation and renewal count of each lease without a token, as first listed.
+    /// The generation and renewal count of each lease that has no token, from the first time that
+    /// this node listed the leases.
     first_listing: Option<SortedMap<NodeId, (Generation, u64)>>,
 }
 
@@ -51,8 +54,9 @@ impl LinkGroup {
         group == self.own.group || self.former.contains(&group)
     }
 
-    /// Judges a peer by the lease that this node's store has under the peer's name. A lease that
-    /// has ended counts too, because its process may be about to register again.
+    /// Checks whether `lease`, which this node's store has under the peer's name, holds the peer's
+    /// token. A lease that has ended counts too, because its process may be about to register
+    /// again.
     pub fn check(peer: Credentials, lease: Option<&LeaseRow>) -> PeerCheck {
         let is_found = lease.and_then(LeaseRow::token) == Some(peer.token);
         if is_found { PeerCheck::Found } else { PeerCheck::Missing }
@@ -90,8 +94,9 @@ impl LinkGroup {
         });
     }
 
-    /// Judges a peer of wire version 6, which has no token. Its lease must have begun or been
-    /// renewed since this node's first listing, which never happens to a copied lease.
+    /// Checks whether a peer of wire version 6, which has no token, uses this node's database. The
+    /// peer's lease must have begun or been renewed since this node first listed the leases. A
+    /// lease that was only copied from another database never changes.
     ///
     /// # Errors
     /// Returns the reason why this node must not link with the peer.
@@ -120,7 +125,7 @@ mod tests {
     use crate::wire::stream::StreamError::{DatabaseCopy, DatabaseUnconfirmed};
 
     #[test]
-    fn nodes_link_only_if_both_find_the_other_or_one_knows_its_group() {
+    fn nodes_link_only_if_both_tokens_are_found_or_a_link_group_is_already_accepted() {
         use PeerCheck::{Found, Linked, Missing, Unavailable};
         let [older, newer] = [ProcessToken::new(1, u32::MAX), ProcessToken::new(2, 0)];
         for (one, other, verdict) in [
@@ -139,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_without_a_token_must_show_an_advancing_lease() {
+    fn peer_without_a_token_is_accepted_only_if_its_lease_is_new_or_was_renewed() {
         let peer = Sender { node: NodeId::new("a").unwrap(), generation: Generation(2) };
         let lease = |generation, renewals| LeaseRow {
             owner: Owner { node: peer.node.clone(), generation: Generation(generation) },

@@ -497,7 +497,8 @@ impl Machine for LeaseHolder {
                 self.observer.handle_member(now, &node, state);
             }
             Input::Link(observation) => {
-                // The sender's lease may have begun or ended since the last scan.
+                // Scan the leases, because the sender's lease may have begun or ended since the
+                // last scan.
                 if matches!(observation, LinkObservation::Report(..)) {
                     self.observer.scan_soon(now);
                 }

@@ -130,7 +130,8 @@ impl LinkWatch {
             }
             lease.is_overdue =
                 now > lease.renewed_at + self.config.of_holder(row.term).period() * 2;
-            // `review` clears this again if the node is answering gossip.
+            // Remember the count in case the node has stopped answering gossip. If the node does
+            // answer, `review` clears the count again.
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
         }
@@ -207,7 +208,8 @@ impl LinkWatch {
             let (cause, is_certain) = match self.members.get(&owner.node) {
                 None => {
                     deadlines.push(lease.listed_at + JOIN_GRACE);
-                    // In a linked mesh, an unknown peer has usually crashed or is still joining.
+                    // If this node has linked peers, an unknown node has usually crashed or is
+                    // still joining. Require a sign of life before counting it as unlinked.
                     let is_live = is_alone || has_renewed || self.reporters.contains(&owner.node);
                     (UnlinkCause::NoMember, is_live && lease.listed_at + JOIN_GRACE <= now)
                 }

@@ -163,7 +163,7 @@ mod observer {
     fn observer_reaps_after_the_longer_of_the_two_configured_lease_terms() {
         for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
             let term = Some(Duration::from_secs(term_s));
-            // A term also applies if the first listing of the lease lacked it.
+            // The holder's term must apply even if only a later listing includes that term.
             for first in [term, None] {
                 let mut observer = observer();
                 observer.handle_leases(at(0), [(owner("a", 1), 7, first)]);

@@ -95,7 +95,7 @@ impl Composer {
         if let Some(record) = peers.get(outgoing.receiver).filter(|_| self.has_buddy) {
             let outlived = outgoing.receiver_generation.is_some_and(|g| g < record.generation);
             if record.state != MemberState::Alive || outlived {
-                // The receiver already knows its own tags.
+                // Omit the tags, because the receiver already knows its own.
                 writer.update(&Member { tags: Tags::default(), ..record.clone() });
             }
         }

@@ -30,7 +30,8 @@ impl Invariant for DequeSpaceBounded {
         let (permits, capacity, readopted) =
             (jobs.space_in_use(), jobs.deque_capacity(), jobs.readopted());
         let used: usize = permits.iter().sum();
-        // One event may reserve space and then lower the capacity.
+        // Also allow the capacity from before this event, because one event may reserve space and
+        // then lower the capacity.
         let before =
             self.used.insert(transition.host, (host.process, used.max(capacity), readopted));
         let (used_before, readopted_before) = match before {

@@ -1,7 +1,7 @@
 //! Checks that each membership event has the next epoch number, and that applying all events gives
 //! the membership snapshot.
 //!
-//! See `ARCHITECTURE.md`, "A membership change, from a datagram to the ring".
+//! See `docs/internals/code-paths.md`, "A membership change, from a datagram to the ring".
 
 use std::collections::BTreeMap;
 

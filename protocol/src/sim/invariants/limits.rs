@@ -1,6 +1,6 @@
 //! Checks that no node exceeds the concurrency limit of a tenant or a handler.
 //!
-//! See `fair::Gates`.
+//! See `fair::NodeGates`.
 
 use std::collections::BTreeMap;
 

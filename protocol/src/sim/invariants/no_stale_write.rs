@@ -2,8 +2,8 @@
 //!
 //! A request may change only the rows that it names, and only from the expected state. The token
 //! and owner must match. If the request needs a lease, the lease must be valid. These checks
-//! restate the rule of each request independently of its implementation. See `store::requests` and
-//! invariant 1 in `ARCHITECTURE.md`.
+//! restate the rule of each request independently of its implementation. See the requests in
+//! `store`, and invariant 1 in `ARCHITECTURE.md`.
 
 use crate::durable::host::HostRequest;
 use crate::id::{JobId, NodeId, Owner};

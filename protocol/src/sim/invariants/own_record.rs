@@ -22,7 +22,8 @@ impl Invariant for OwnRecord {
         }
         let hosts = transition.world.hosts();
         let Some(machines) = &hosts[transition.host].machines else { return Ok(()) };
-        // Two copies of a database can give the same generation to different processes.
+        // Compare only hosts that use the same database, because two copies of a database can give
+        // the same generation to different processes.
         let database = hosts[transition.host].database;
         for known in machines.members.table() {
             for host in hosts.iter().filter(|host| host.id == known.id && host.database == database)

@@ -19,7 +19,8 @@ fn check_flow(
     let mut entries = Vec::new();
     for chunk in chunks {
         let body = ChunkBody::parse(&chunk.body).map_err(|error| error.to_string())?;
-        // This attempt no longer owns the job, but has not noticed yet.
+        // Skip the check if a later run has written output. This attempt then no longer owns the
+        // job, but has not noticed yet.
         if body.run > *run {
             return Ok(());
         }

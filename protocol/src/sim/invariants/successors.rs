@@ -1,5 +1,5 @@
-//! Checks that a flow that has received a signal, and has succeeded, keeps no unread signal that
-//! could start a successor.
+//! Checks that a flow that succeeds passes its unread signals to a successor. This applies only if
+//! the flow has received a signal, and only to signals that can start a successor.
 
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, World};

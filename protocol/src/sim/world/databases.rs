@@ -31,7 +31,7 @@ impl World {
         self.databases[database].is_unavailable = !is_available;
     }
 
-    /// Gives a new process a token and a group of its own.
+    /// Gives a new process a `ProcessToken`, and a link group in which it is alone.
     pub(super) fn draw_token(&mut self, host: HostIx) {
         let started = self.hosts.iter().map(|it| it.process).sum::<u64>();
         let token = ProcessToken::new(self.wall_clock_ms(host), started as u32);
@@ -56,7 +56,8 @@ impl World {
         self.databases[it.database].leases.insert(it.id.clone(), lease);
     }
 
-    /// Runs both sides of the check that follows a handshake.
+    /// Runs the check by which two hosts confirm, after their handshake, that they use the same
+    /// database.
     pub(super) fn link_groups(&mut self, a: HostIx, b: HostIx) -> Result<(), StreamError> {
         let checks = [self.check_peer(a, b), self.check_peer(b, a)];
         let [of_a, of_b] = [a, b].map(|host| self.hosts[host].group.credentials());

@@ -31,6 +31,7 @@ impl World {
         let receiver = addr.and_then(|addr| self.host_at(addr));
         let request = self.round_trip_request(request);
         // Count the one-way trips: two to connect, two for the handshake, and one for the request.
+        // A ping needs only three, because the reply in the handshake answers it.
         let ways = if request.implied_response().is_some() { 3 } else { 5 };
         let stream = Stream {
             from: host,

@@ -1,11 +1,12 @@
-//! Counts the batches and units that requests wait for.
+//! Tests the fairness of `FairQueue`, by counting the batches and units that are served before a
+//! request.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::fair::bounds::TENANT_ACTIVE_FOR;
 
-/// Each request is the number of its tenant. Number 0 stands for no tenant.
+/// A queue in which each request is just the number of its tenant, or 0 if it has no tenant.
 type Queue = FairQueue<usize>;
 
 const NOW: Instant = Instant::ZERO;
@@ -30,7 +31,7 @@ fn batches_are_small_only_while_another_tenant_is_active() {
 }
 
 #[test]
-fn quiet_tenant_alternates_with_any_number_of_floods_of_any_size() {
+fn quiet_tenant_gets_every_second_batch_while_other_tenants_flood_the_queue() {
     for (floods, units) in [(1, 1), (1, 4), (1, 100), (3, 200), (20, 1_000)] {
         let mut it = Queue::default();
         (1..=floods).for_each(|of| push(&mut it, of, 10_000 / units, units));
@@ -56,7 +57,7 @@ fn endless_stream_of_quiet_tenants_starves_no_large_request() {
 }
 
 #[test]
-fn large_request_waits_for_one_batch_per_share_of_its_size() {
+fn large_request_waits_in_proportion_to_its_size() {
     let mut it = Queue::default();
     push(&mut it, 1, 1, 8 * SHARED_BATCH_UNITS);
     let batches = (1..100).find(|_| {
@@ -77,7 +78,7 @@ fn busy_tenants_get_equal_units_whatever_the_size_of_their_requests() {
 }
 
 #[test]
-fn short_queue_is_one_batch_in_order_of_arrival() {
+fn short_queue_is_served_as_one_batch_in_order_of_arrival() {
     let mut it = Queue::default();
     [(1, 20), (0, 10), (2, 1)].into_iter().for_each(|(of, units)| push(&mut it, of, 1, units));
     assert_eq!(it.take(NOW, usize::MAX), [1, 0, 2]);
@@ -85,7 +86,7 @@ fn short_queue_is_one_batch_in_order_of_arrival() {
 
 proptest! {
     #[test]
-    fn request_leaves_once_and_overtakes_only_if_it_has_a_tenant_of_its_own(
+    fn each_request_is_served_once_and_in_order_within_its_tenant(
         steps in prop::collection::vec((0..6_usize, prop_oneof![1..8_usize, 1..400_usize], 0..20_u32), 1..200),
     ) {
         let (mut it, mut now) = (FairQueue::default(), NOW);

@@ -127,7 +127,8 @@ pub fn close_job<R: CompensationRows>(
         rows.note_dead_compensation(seq, job)?;
     }
     if state == JobState::Cancelled {
-        // A compensation that ends while it is blocked needs its serial key for a manual retry.
+        // A compensation that is cancelled while blocked has not joined its serial key yet. Add it
+        // now, because a manual retry needs the key.
         rows.join_key(job)?;
     }
     rows.remove_undoer(seq)?;

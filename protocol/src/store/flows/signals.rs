@@ -162,7 +162,8 @@ pub trait SignalRows {
     fn insert_receiver(&mut self, to: &Receiver, job: NewJob) -> Result<(), Self::Error>;
     /// Adds a signal to a job's mailbox, and wakes or notifies the job.
     fn add(&mut self, seq: Self::Seq, signal: &PostSignal) -> Result<(), Self::Error>;
-    /// Stores `job` with a signal in a job's mailbox, unless the signal is read or has a successor.
+    /// Stores `job` as the successor of a signal in a job's mailbox, unless the signal has been
+    /// read or already has a successor.
     fn set_successor(
         &mut self,
         seq: Self::Seq,

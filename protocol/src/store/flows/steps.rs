@@ -46,9 +46,10 @@ pub struct SaveStep {
     /// The names of steps to delete if this step is new. Their received signals then count as
     /// received by this step, so a rewind that discards this step restores the signals.
     pub forgets: Vec<Arc<str>>,
-    /// The names of sleeps and waits that the handler has dropped, which are deleted if this step is
-    /// new. Any signal that they have received becomes unread again, in its original place, and
-    /// [rouses](super::resume) all quiet waits.
+    /// The names of sleeps and waits that the handler has dropped, which are deleted if this step
+    /// is new. A signal that such a wait has received becomes unread again, at its original
+    /// position in the mailbox. All quiet waits are then [roused](super::resume), so that they poll
+    /// again.
     pub withdraws: Vec<Arc<str>>,
     /// How long the step's work ran, for operators.
     pub ran_ms: Option<u64>,

@@ -213,7 +213,8 @@ pub fn attempt_history(
         attempts.push(AttemptRecord::new(error.attempt, error.node.clone(), Failed, times, log));
         errors.push(error);
     }
-    // A replaced job takes its state from the job that ran in its place.
+    // A replaced job has no attempt to list, because its state comes from the job that ran in its
+    // place.
     let has_run = matches!(job.state, Running | Succeeded | Cancelled) && replaced_by.is_none();
     if has_run && let Some(node) = job.owner.clone() {
         let times = [latest.started_ms, latest.ran_ms, job.finished_ms];

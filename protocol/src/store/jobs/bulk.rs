@@ -95,7 +95,8 @@ pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
 /// Ends the delay, snooze, backoff or quiet period of jobs. Their attempts, expiry and dependants
 /// stay as they are, and limits and paused queues still apply.
 ///
-/// The [backoffs](crate::store::StepValue::Backoff) of all its steps end with that of the job.
+/// Ending a job's backoff also ends the [backoffs](crate::store::StepValue::Backoff) of all its
+/// steps.
 ///
 /// If a job sleeps in a step, that sleep ends too, because the job would otherwise go back to
 /// sleep. If the job has several sleeps, only [the next ones](skipped_ms) end. A job is left

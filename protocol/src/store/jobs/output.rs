@@ -140,9 +140,9 @@ pub fn revision_of(values: impl Hash) -> i64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(values).cast_signed()
 }
 
-/// The maximum size of the items of a job that no reset has withdrawn. A flow that continues as a new
-/// run may write this much again. Beyond this size, the store deletes the oldest chunks, up to the
-/// first item that still counts.
+/// The maximum total size of a job's output items, not counting those that a reset has withdrawn. A
+/// flow that continues as a new run may write this much again. Once the stored output is larger,
+/// the store deletes the oldest chunks, but never an item that counts towards this limit.
 pub const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of chunks in a page, which bounds the rows that a read returns.
 pub const PAGE_CHUNKS_MAX: usize = 512;

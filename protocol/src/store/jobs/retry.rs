@@ -210,7 +210,8 @@ pub fn plan(mut candidates: Vec<RetryCandidate>) -> RetryPlan {
     oldest_first.dedup_by_key(|job| job.seq);
     let mut plan = decide(&oldest_first);
 
-    // Within the request, only a job that can be requeued competes for a unique key.
+    // If several jobs of the request have the same unique key, the first one that can be requeued
+    // gets the key.
     let possible: HashSet<JobId> = plan.requeued.iter().map(|job| job.id).collect();
     candidates.retain(|job| possible.contains(&job.id));
     let mut holders = HashMap::new();

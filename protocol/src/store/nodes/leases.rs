@@ -26,9 +26,9 @@ pub struct Register {
     pub gossip: Option<SocketAddr>,
     /// The expected newest generation in the store, or 0 to expect none. `None` skips the check.
     pub over: Option<Generation>,
-    /// Whether the previous generation's process has ended, so that any jobs that it still holds are
-    /// charged a crash. Otherwise that process is the caller, and its
-    /// [`Strikes`](super::recovery::Strikes) are withdrawn.
+    /// Whether the previous generation's process has ended. If so, the jobs that it still holds are
+    /// charged a crash. If not, the caller is that same process and has not crashed, so the
+    /// [`Strikes`](super::recovery::Strikes) of its expired lease are withdrawn.
     pub ended: bool,
     /// The registering process.
     pub process: Option<ProcessId>,

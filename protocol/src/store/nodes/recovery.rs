@@ -16,8 +16,9 @@ pub const CRASH_BUDGET: u32 = 3;
 /// allows for a laptop that is suspended every night for months.
 const LEASE_EXPIRY_BUDGET: u32 = 100;
 
-/// The number of strikes that make a job a crash suspect. One lost machine is too common to be worth
-/// rerunning all of its jobs alone.
+/// The number of strikes (lease expiries presumed to be crashes) that make a job a crash suspect.
+/// One strike is not enough, because machines are lost too often to rerun all of their jobs alone
+/// each time.
 const STRIKES_OF_SUSPECT: u32 = 2;
 
 /// The error recorded for a job whose node crashed while the job was running.
@@ -44,12 +45,13 @@ pub enum LeaseEnd {
 }
 
 impl LeaseEnd {
-    /// Classifies a reaped lease whose node has declared nothing.
+    /// Returns how a reaped lease ended, if its node did not declare that in advance. `ended` is
+    /// whether the node's process is known to have exited.
     pub const fn of_reap(ended: bool) -> Self {
         if ended { Self::Crash } else { Self::Lapse }
     }
 
-    /// Classifies a lease that a registration replaces, and whose node has declared nothing.
+    /// Like `of_reap`, for a lease that is replaced by a new registration.
     pub const fn of_registration(ended: bool) -> Self {
         if ended { Self::Crash } else { Self::Replaced }
     }
@@ -129,7 +131,8 @@ pub struct HeldJob {
     pub started: Option<u64>,
     /// The crashes and lease expiries charged to the job so far.
     pub charges: Charges,
-    /// The number of those lease expiries whose process has not registered again.
+    /// How many of the job's lease expiries are presumed to be crashes, because the lease's process
+    /// has not registered again.
     pub strikes: u32,
     /// Whether the job is on its last attempt.
     pub is_last: bool,
@@ -180,8 +183,9 @@ pub enum Strike {
     Charged,
 }
 
-/// The strikes that one expired lease has caused. They are stored with the lease. If its process
-/// registers again, they and their consequences are withdrawn from the unfinished jobs.
+/// The strikes that jobs received when one lease expired, which are stored with that lease. If the
+/// lease's process registers again, it has not crashed. The strikes and their consequences are then
+/// withdrawn from the unfinished jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Strikes(pub Vec<(JobId, Strike)>);
 
@@ -233,7 +237,8 @@ impl CrashRule {
                 is_uncounted: is_started && !is_crash && !job.at_most_once,
                 charges: job.charges,
                 is_suspect: is_started && is_crash,
-                // Resetting a job's lease expiries, as a manual retry does, also resets its strikes.
+                // Cap the strikes at the number of lease expiries, so that a manual retry, which
+                // resets that number, also resets the strikes.
                 strikes: job.strikes.min(job.charges.lapses),
                 strike: None,
                 error: None,
@@ -416,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_is_charged_as_a_crash_only_to_a_suspect_that_ran_alone() {
+    fn lease_expiry_counts_as_a_crash_only_for_a_crash_suspect_that_ran_alone() {
         let strikes = |held: &[HeldJob]| -> Vec<_> {
             let ended = CrashRule::default().orphan(LeaseEnd::Lapse, 4, held);
             ended.iter().map(|job| (job.strike.unwrap(), job.charges.crashes)).collect()

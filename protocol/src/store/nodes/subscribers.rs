@@ -1,17 +1,20 @@
-//! The list of the processes that subscribe to topics or actors, through which a new node finds them.
+//! The store's list of the processes that subscribe to topics or actors. A starting node reads the
+//! list to find its subscribers.
 
 use crate::id::NodeId;
 use crate::store::request::Request;
 
-/// The age at which an entry is deleted. Its process has then missed two renewals.
+/// The time without a renewal after which a subscriber is removed from the list. The subscriber has
+/// then missed two renewals.
 pub const SUBSCRIBER_KEPT_MS: u64 = 30_000;
 
-/// Enters, renews or withdraws one process, and returns the others, sorted by name.
+/// Adds or renews one process in the list of subscribers, or removes it. Returns the other
+/// subscribers, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListSubscribers {
     /// The node or client.
     pub name: NodeId,
-    /// Whether it subscribes to any topic or actor.
+    /// Whether the process subscribes to any topic or actor. If not, it is removed from the list.
     pub subscribes: bool,
 }
 

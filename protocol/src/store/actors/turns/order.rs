@@ -37,8 +37,8 @@ impl StoredTimer {
     pub(super) fn overtakes(&self, now: StoreTime, front: &StoredMessage, spec: &JobSpec) -> bool {
         let may_be_moved = match front.holder {
             ClaimHolder::Nobody => true,
-            // A job that is not a message is run by the job scheduler, so its handler may have
-            // started.
+            // Overtake the owner's claim only if it is a message. Any other job is run by the job
+            // scheduler, so its handler may have started.
             ClaimHolder::Owner => spec.is_message(),
             ClaimHolder::Other => false,
         };

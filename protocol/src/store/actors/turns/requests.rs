@@ -235,7 +235,8 @@ impl CloseTurn {
         let record = self.state.iter().filter_map(|it| it.record.as_ref());
         let payloads = self.signals.iter().map(|it| &it.payload);
         let texts = results.chain(arguments).chain(record).chain(payloads);
-        // A call has two texts, but counts as one job.
+        // Subtract one unit per call. Its arguments and its result were both counted, but they are
+        // stored as one job.
         self.deleted_timers.len() + texts.map(|text| of_text(text)).sum::<usize>()
             - self.calls.len()
     }

@@ -90,7 +90,8 @@ pub struct RetentionStatus {
     pub disagreement: BTreeMap<NodeId, Option<u64>>,
 }
 
-/// A short retention period from settings that no live node has. It displays with its remedies.
+/// A retention rule that is shorter than the default, and came from settings that no live node has
+/// any more. Its `Display` text explains how to remove or confirm the rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftoverRule {
     /// The jobs that the rule applies to.

@@ -157,7 +157,7 @@ impl CompensationRows for TableCompensation<'_> {
 
     fn join_key(&mut self, job: JobId) -> Result<(), Infallible> {
         let table = &mut *self.table;
-        // `JobTable::change` would settle a finished job a second time.
+        // Bypass `JobTable::change`, which would settle a finished job a second time.
         if let Some(&seq) = table.seqs.get(&job)
             && table.rows[&seq].is_key_deferred
             && let Some(mut row) = table.take(seq)

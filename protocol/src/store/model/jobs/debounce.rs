@@ -25,7 +25,8 @@ impl JobTable {
         let mut bursts = self.bursts.of.remove(&key).unwrap_or_default();
         match bursts.last_mut().filter(|last| self.leader(last).is_replaceable(now.monotonic_ms)) {
             None => bursts.push(own),
-            // A manual retry must not override newer arguments.
+            // A manually retried job must not override newer arguments, so the newer job replaces
+            // it.
             Some(last) if is_retry && (was_replaced || seq < last.leader) => {
                 last.replaced.insert(seq);
                 self.replace(seq, last.leader);
@@ -53,7 +54,8 @@ impl JobTable {
             let priority = self.release_front(key, bursts);
             self.edges.released = self.edges.released.max(priority);
         }
-        // Sharing an outcome finishes only replaced jobs, which need no settling.
+        // Discard the changes that this loop has caused. It has finished only replaced jobs, which
+        // need no settling.
         self.bursts.changed.clear();
     }
 

@@ -46,7 +46,8 @@ impl JobTable {
         let is_open = waits.open > 0;
         self.edges.of.insert(seq, waits);
         self.keep_prerequisites(seq);
-        // Inserting a later job of the same request may have expired this one.
+        // Stop if the job has already finished. Inserting a later job of the same request may have
+        // expired it.
         if self.rows.get(&seq).is_none_or(|row| row.state.is_final()) {
             return;
         }

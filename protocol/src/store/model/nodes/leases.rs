@@ -17,7 +17,8 @@ use crate::store::nodes::recovery::{LeaseEnd, next_generation};
 impl Apply<Register> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Register) -> StoreResult<Registered> {
         let previous = self.nodes.get(&m.node).map_or(0, |row| row.owner.generation.0);
-        // After a loss of commits, the caller's last generation may be missing.
+        // If the store has lost commits, accept a caller whose last generation is newer than the
+        // stored one.
         let is_void = self.is_void(&m.node);
         if m.over.is_some_and(|over| over.0 < previous || (over.0 > previous && !is_void)) {
             return Err(StoreError::Taken(m.node.clone(), Generation(previous)));

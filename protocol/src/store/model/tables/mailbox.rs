@@ -111,7 +111,7 @@ impl MailEntries {
         self.get(*self.signals.get(&(source.clone(), id.clone()))?)
     }
 
-    /// Stores `job` with an unread signal that has no successor.
+    /// Stores `job` as the successor of an unread signal, unless the signal already has one.
     pub(crate) fn set_successor(&mut self, source: MailSource, id: Arc<str>, job: &NewJob) {
         if let Some(entry) =
             self.signals.get(&(source, id)).and_then(|nth| self.entries.get_mut(nth))

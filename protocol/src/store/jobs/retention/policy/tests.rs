@@ -120,7 +120,7 @@ fn default_queue_retention_does_not_override_a_stored_period() {
 }
 
 #[test]
-fn only_short_periods_from_the_settings_of_no_live_node_are_leftovers() {
+fn rule_is_reported_as_left_over_only_if_it_is_short_and_no_live_node_declares_it() {
     for selector in ["succeeded", "dead", AUDIT] {
         for (age, leftovers) in [(HOUR, 1), (YEAR, 0), (None, 0)] {
             let mut declared = Policy::default();
