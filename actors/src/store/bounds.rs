@@ -14,7 +14,8 @@ pub const BUSY_WAIT: Duration = Duration::from_secs(10);
 #[cfg(feature = "postgres-no-provider")]
 pub const CONNECTIONS_MAX: usize = 8;
 
-/// How long an unused connection to PostgreSQL stays open by default, unless it is essential. A
-/// deployment that needs the connection gets it well within the default `store_wait`.
+/// The default time for which an unused, optional PostgreSQL connection stays open. It is well
+/// below the default `store_wait`, so that a node starting on a full server gets a connection in
+/// time.
 #[cfg(feature = "postgres-no-provider")]
 pub const CONNECTION_IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -20,7 +20,8 @@ type ReadMs = Arc<dyn Fn() -> u64 + Send + Sync>;
 pub struct StoreClock {
     unix_ms: ReadMs,
     uptime_ms: ReadMs,
-    /// Whether the timestamps that other programs write cannot be compared with this clock.
+    /// Whether this is a simulated clock. If so, its time cannot be compared with timestamps that
+    /// other programs write.
     #[cfg_attr(
         not(feature = "sqlite"),
         allow(dead_code, reason = "only the inbox has timestamps")

@@ -47,8 +47,8 @@ impl StoreHealth {
     /// Records a failed lease renewal, or any request that failed with [`StoreError::Gone`].
     pub(crate) fn failed(&mut self, now: Instant, error: &StoreError) {
         match (*self, error) {
-            // `LeaseLost` is no outage, because only a working store returns it. It is logged
-            // elsewhere.
+            // `LeaseLost` does not indicate an outage, because only a working store returns it. It
+            // is logged elsewhere.
             (Self::Gone, _) | (_, StoreError::LeaseLost(_)) => {}
             (_, StoreError::Gone(_)) => {
                 *self = Self::Gone;

@@ -108,7 +108,7 @@ where
         _: &mut Self::Context,
     ) {
         if self.closed {
-            // Dropping the caller reports that the store has stopped.
+            // Returning drops `caller`, which fails the request with `StoreError::Stopped`.
             return;
         }
         let answer = self.table.apply(self.now(), &request);

@@ -106,8 +106,8 @@ impl<R: StoreRequest> StoreRecipient<R> {
         self.call_for(None, request)
     }
 
-    /// Like [`call`](Self::call), for a request that serves only `tenant`. A SQL store runs it
-    /// after that tenant's earlier requests, but it may overtake all others.
+    /// Like [`call`](Self::call), for a request on behalf of a single `tenant`. A SQL store runs
+    /// the request after that tenant's earlier requests, but possibly ahead of any other request.
     ///
     /// # Errors
     /// Fails like `call`.
@@ -150,8 +150,9 @@ impl Destination for Recipient<AnyCall> {
         else {
             return PendingReply::Sent(reply);
         };
-        // As in `Recipient::send`, the first poll sends the message through a new sender, which
-        // actix always allows one message.
+        // The mailbox is full, so send through a new sender, as `Recipient::send` does. actix
+        // accepts one message from each new sender even then. The message is sent at the first
+        // poll.
         let sender = self.clone();
         PendingReply::Indirect(Box::pin(async move {
             let _ = sender.try_send(call);
@@ -257,7 +258,7 @@ macro_rules! store_handle {
             }
         }
 
-        // An inline function is compiled only if it is used.
+        // These methods are `#[inline]`, so that unused ones are not compiled.
         $(impl StoreRequest for $request {
             #[inline]
             fn recipient(store: &StoreHandle) -> &StoreRecipient<Self> {

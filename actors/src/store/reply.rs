@@ -37,7 +37,7 @@ fn downcast<T: 'static>(reply: AnyReply) -> StoreResult<T> {
 pub(super) struct Caller<T>(oneshot::Sender<AnyReply>, PhantomData<fn(T)>);
 
 impl<T: Send + 'static> Caller<T> {
-    /// Wraps the `sender` of a channel whose receiver expects a `T`, if there is one.
+    /// Wraps `sender`, if it is `Some`. The channel's receiver must expect a `T`.
     pub(super) fn of(sender: Option<oneshot::Sender<AnyReply>>) -> Option<Self> {
         Some(Self(sender?, PhantomData))
     }
@@ -66,7 +66,7 @@ pub(super) fn channel<T: 'static>()
 pub(super) enum PendingReply {
     /// The request is in the store's actix mailbox.
     Sent(oneshot::Receiver<AnyReply>),
-    /// The request has met a full actix mailbox, or goes through another actor.
+    /// The store's actix mailbox was full, or the request goes through another actor.
     Indirect(BoxFuture<'static, AnyReply>),
 }
 

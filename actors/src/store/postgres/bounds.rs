@@ -42,6 +42,6 @@ pub(super) const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 /// the nodes' statements on those tables.
 pub(super) const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a node makes do with its open connections after it has failed to open a further one.
-/// Each refused login costs the server a process and a line in its log.
+/// The backoff after a node fails to open an additional connection. Each refused login costs the
+/// server a process and a log line.
 pub(super) const SHORTAGE_PAUSE: Duration = Duration::from_secs(3);

@@ -87,8 +87,8 @@ pub(super) struct PgConnection {
     prepared: RefCell<HashMap<&'static str, Statement>>,
 }
 
-/// How far a process has read the parcels. The SQL function `swap_parcels_since` explains the values,
-/// which are valid only on the server that has returned them.
+/// A process's read position in the stored parcels. It is valid only on the server that returned
+/// it. The SQL function `swap_parcels_since` explains the fields.
 #[derive(Default)]
 pub(super) struct ParcelCursor {
     pub(super) reader: Option<NodeId>,

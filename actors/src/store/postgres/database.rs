@@ -59,7 +59,7 @@ pub(super) struct DatabaseState {
 
 impl PgDatabase {
     pub(super) fn new(options: PostgresOptions, id: i64) -> Self {
-        // Random, so that two processes never use the same stamps.
+        // Start at a random stamp, so that two processes never use the same stamps.
         let last_stamp = fastrand::i64(0..1 << 62);
         let state = DatabaseState {
             has_advanced: false,
@@ -146,7 +146,7 @@ impl PgDatabase {
         }
     }
 
-    /// Returns the error of a connection whose first login has not ended.
+    /// Returns the error to report until a connection's first login attempt has finished.
     pub(super) fn unconnected(&self) -> StoreError {
         self.failed("no connection has been made yet")
     }

@@ -20,7 +20,7 @@ pub(super) fn connected_within(
     }
     Box::pin(async move {
         let (began, options) = (Instant::now(), database.options());
-        // A login may take as long as a request, even if the node is not to wait at all.
+        // Always allow `busy_wait` for the logins, even if `wait` is zero.
         let mut connected = wait_for_both(&database, options.busy_wait).await;
         if let Err(StoreError::Failed(reason)) = &connected
             && let Some(left) = wait.checked_sub(began.elapsed())

@@ -265,7 +265,8 @@ impl<'a> Migrator<'a> {
     }
 
     async fn build(&mut self, index: &ConcurrentIndex, builder: &Client) -> Result<(), Error> {
-        // An earlier try may have built the index, and then timed out waiting for a table.
+        // Skip a complete index. An earlier attempt may have built it, and then timed out waiting
+        // for a table lock.
         if self.row(&format!("SELECT {}", index.is_built())).await?.try_get::<_, bool>(0)? {
             return Ok(());
         }

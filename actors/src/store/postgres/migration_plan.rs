@@ -82,7 +82,7 @@ fn guard(version: usize) -> String {
 /// When a phase builds the indexes of existing tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IndexBuild {
-    /// Before its transaction if possible, which blocks no writes.
+    /// Before the phase's transaction if possible, so that no writes are blocked.
     Concurrent,
     InTransaction,
 }
@@ -145,7 +145,8 @@ impl MigrationPhase {
         let script = include_str!("schema/upgrade/begin.sql").to_owned();
         let mut phase = Self { indexes: Vec::new(), script, to: version };
         if !is_concurrent {
-            // An index build takes a weaker lock, and strengthening that later could deadlock.
+            // Lock the tables first. An index build takes a weaker lock, and upgrading that lock
+            // later could deadlock.
             phase.script += LOCK;
         }
         for migration in &migrations[version..] {

@@ -1,7 +1,8 @@
 //! Opens a node's optional connections, those for bulk requests and for actors, in the background.
 //!
-//! A full server refuses a login, but a full pooler leaves it unanswered. Requests therefore wait
-//! only briefly for such a connection, and otherwise borrow the one for jobs.
+//! At its connection limit, a server refuses a login, but a pooler leaves the login hanging.
+//! Requests therefore wait only briefly for an optional connection, and then borrow the connection
+//! for jobs.
 
 use std::future::pending;
 
@@ -18,13 +19,14 @@ use crate::runtime::task::spawn;
 pub(super) struct BackgroundLogin {
     /// The attempt in progress, which ends if this receiver is dropped.
     attempt: Option<oneshot::Receiver<Result<PgConnection, PgError>>>,
-    /// When the latest attempt failed, unless it succeeded.
+    /// When the latest attempt failed. A successful attempt resets this to `None`.
     failed_at: Option<Instant>,
 }
 
 impl BackgroundLogin {
-    /// Starts an attempt, unless one is in progress or has just failed. Returns `true` if requests
-    /// should wait for it, because it is new and does not follow a failure.
+    /// Starts a login attempt, unless one is in progress or has just failed. Returns whether
+    /// requests should wait for the login: `true` if this call started an attempt and the previous
+    /// attempt did not fail.
     pub(super) fn start(&mut self, database: &PgDatabase) -> bool {
         if self.attempt.is_some() || self.failed_at.is_some_and(|at| at.elapsed() < SHORTAGE_PAUSE)
         {
@@ -42,7 +44,7 @@ impl BackgroundLogin {
         self.failed_at.is_none()
     }
 
-    /// Returns the result of the attempt in progress, or never if there is none.
+    /// Waits for the result of the attempt in progress. Never completes if there is no attempt.
     ///
     /// This method is cancel safe.
     pub(super) async fn finish(&mut self) -> Result<PgConnection, PgError> {

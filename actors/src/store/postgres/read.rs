@@ -32,7 +32,8 @@ impl<R: Read> Task for R {
     }
 }
 
-/// A [`Read`] of any type, with its caller. All reads share one future through this trait.
+/// A [`Read`] of any type, with its caller. Erasing the type lets all reads use the same future
+/// type, which is compiled once.
 trait AnyRead {
     fn query(&self) -> Query<'_>;
 

@@ -7,8 +7,8 @@ use super::schema::in_schema;
 /// The repair of every [`Damage`], which runs in one transaction.
 pub(super) const REPAIR: &str = include_str!("schema/repair.sql");
 
-/// Checks only the sequences whose column is indexed. That is enough, because a copy loses the
-/// positions of either all sequences or none.
+/// Checks whether a sequence is behind the highest value in its column. Only indexed columns are
+/// checked, because a copy loses the positions of either all sequences or none.
 const LAGGING_SEQUENCES: &str = "
     SELECT EXISTS (
         SELECT FROM (VALUES

@@ -230,21 +230,23 @@ impl PgSession {
         }
     }
 
-    /// Returns `true` if the next requests should run on the connection for jobs, because this
-    /// optional connection of a node is not available.
+    /// Returns `true` if this optional connection is unavailable, so that the node's next requests
+    /// should run on the connection for jobs instead.
     pub(super) async fn must_borrow(&mut self) -> bool {
         if self.database.state().listener.is_none() {
             return false;
         }
         if self.database.essential_connections().is_err() {
-            // On a full server, this connection would keep an essential one from opening.
+            // An essential connection is down. Close this optional one to make room, in case the
+            // server is at its connection limit.
             (self.conn, self.login) = (None, BackgroundLogin::default());
             return true;
         }
         self.drop_stale_connection();
         if self.conn.is_none() {
             if self.login.start(&self.database) {
-                // Leave the requests most of their time.
+                // Wait only briefly, so that the requests still have time to run before their
+                // deadline.
                 let patience = self.database.options().busy_wait / 5;
                 timeout(patience, self.finish_login()).await.unwrap_or_default();
             } else {
@@ -277,10 +279,12 @@ impl PgSession {
         if !self.role.is_essential() {
             Instant::now().checked_add(options.connection_idle_timeout)
         } else if self.database.state().is_starting {
-            // Starting nodes that each kept one connection could wait for each other's forever.
+            // Give up the connection after a random delay. On a full server, starting nodes could
+            // otherwise each hold one connection and wait forever for a second.
             Some(Instant::now() + options.busy_wait.mul_f64(1.5 + fastrand::f64()))
         } else {
-            // A client stops listening, because each notification wakes every listening session.
+            // Close a client's connection once it no longer needs notifications, because each
+            // notification wakes every listening session.
             conn.listens_until.get()
         }
     }
@@ -529,7 +533,7 @@ impl PgSession {
             Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                 database.failed("timed out waiting for a lock that another transaction holds")
             }
-            // A value that the server cannot hold, or that exceeds one of its limits.
+            // These error classes mean that a value is invalid or exceeds a limit of the server.
             Some(code) if ["22", "54"].iter().any(|class| code.code().starts_with(class)) => {
                 StoreError::Unusable(format!("PostgreSQL rejected a value: {}", explain(&error)))
             }

@@ -45,7 +45,7 @@ pub(super) struct MonotonicClock {
 impl MonotonicClock {
     /// Creates a clock that continues from the reading in the database.
     pub(super) fn open(source: StoreClock, connection: &Connection) -> rusqlite::Result<Self> {
-        // No other process shares the uptime of a simulated clock.
+        // A simulated clock gets no clock id, because no other process shares its uptime.
         let run = process::uptime_clock_id().filter(|_| !source.is_simulated);
         let last = recorded(connection)?;
         let (uptime_ms, unix_ms) = (source.uptime_ms(), source.unix_ms());

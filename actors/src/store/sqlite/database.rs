@@ -576,7 +576,7 @@ impl Tx<'_> {
             .optional()?;
         let Some((seq, handlers, queues)) = live else { return Ok(None) };
         self.refresh_queues(queues)?;
-        // Saves a lookup when the owner is also the affinity of a job.
+        // Cache the owner's seq, which saves a lookup if a job has the owner as its affinity.
         self.seqs.borrow_mut().nodes.insert(owner.node.clone(), seq);
         Ok(Some((seq, handlers)))
     }

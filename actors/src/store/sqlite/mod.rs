@@ -1,8 +1,8 @@
 //! `SqliteStore` keeps jobs in one SQLite file, which several processes can share.
 //!
 //! It owns one connection. It receives every store request and sends only replies. It blocks its
-//! thread during each commit, so it needs its own arbiter. If it dies, waiting callers get a
-//! mailbox error, and the file keeps its last committed state.
+//! thread during each commit, so it needs its own arbiter. If it dies, waiting callers get
+//! `StoreError::Stopped`, and the file keeps its last committed state.
 //!
 //! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
 //! commit that it depends on. Processes that share the file write one at a time.
@@ -70,9 +70,8 @@ struct AdmitInbox;
 
 type CloseCaller = Option<OneshotSender<()>>;
 
-/// The batcher is shared between the actor and its handlers' responses, because actix passes the
-/// reply channel only to a response. Both run on the actor's thread, so the lock is never
-/// contended.
+/// The batcher, which the actor shares with `Closing`. actix passes the reply channel of `Close`
+/// only to that response. Both run on the actor's thread, so the lock is never contended.
 type SharedBatcher = Arc<Mutex<Batcher<Box<dyn PendingRequest>, CloseCaller>>>;
 
 fn lock(batcher: &SharedBatcher) -> MutexGuard<'_, Batcher<Box<dyn PendingRequest>, CloseCaller>> {

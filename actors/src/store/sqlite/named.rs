@@ -22,8 +22,8 @@ macro_rules! sql {
     (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
-    // The states of `meshwork_protocol::encoding`. `$now_ms` is on the monotonic clock, and
-    // `$phrase` is `Unreadable::PHRASE`.
+    // Predicates for the states in `meshwork_protocol::encoding`. `$now_ms` is on the monotonic
+    // clock, and `$phrase` is `Unreadable::PHRASE`.
     (@ {IS_HALTED($state:literal, $due_ms:literal, $now_ms:literal)}) => {
         concat!($state, " = ", sql!(@ FAILED), " AND ", sql!(@ {IS_DISTANT($due_ms, $now_ms)}))
     };

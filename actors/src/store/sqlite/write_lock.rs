@@ -191,7 +191,7 @@ impl OverdueFlag {
         matches!(locked, Err(TryLockError::WouldBlock))
     }
 
-    /// Tries to raise the flag, and returns whether another connection prevents that.
+    /// Tries to raise the flag. Returns `true` if that failed because another connection holds it.
     fn fails_to_rise(&self) -> bool {
         self.asking().as_mut().is_some_and(|asked| {
             let locked = self.file.try_lock();

@@ -29,7 +29,7 @@ impl From<Error> for ConnectFailure {
     }
 }
 
-/// Logs that a node could not open a connection that it can work without.
+/// Logs that a node failed to open an optional connection.
 pub(in super::super) fn report_shortage(error: &str) {
     tracing::warn!(
         error,
@@ -65,7 +65,8 @@ pub(super) fn is_transient(error: &Error) -> bool {
     if let Some(error) = error.as_db_error() {
         return match error.code().code() {
             "08P01" => is_pooler_outage(error.message()),
-            // A connection exception, a lack of resources, or a server that starts or stops.
+            // These error classes mean a connection exception, a lack of resources, or a server
+            // that is starting or stopping.
             code => ["08", "53", "57P"].into_iter().any(|class| code.starts_with(class)),
         };
     }

@@ -37,9 +37,11 @@ const IDLE_CHECK_MIN: Duration = Duration::from_millis(250);
 /// if its server has become read-only or does not respond.
 pub(in super::super) struct ConnectionPool {
     pool: Arc<Pool>,
-    /// One permit for each connection that is open or worth a login.
+    /// One permit per connection that the pool may use. If the pool fails to grow, a permit is
+    /// withheld for `SHORTAGE_PAUSE`, which delays the next login.
     permits: Arc<Semaphore>,
-    /// Locked while an empty pool logs in. It holds the time and the error of the latest failure.
+    /// Locked while the pool opens its first connection. Holds the time and error of the latest
+    /// failure to do so.
     first_login: tokio::sync::Mutex<Option<(Instant, String)>>,
     idle_timeout: Duration,
     idle_task: Once,
@@ -62,7 +64,8 @@ impl ConnectionPool {
         let limit = options.config.get_connect_timeout().copied().unwrap_or(CONNECT_WAIT);
         let recycle = Hook::async_fn(move |client, _| Box::pin(recycle(client, limit)));
         let max = options.connections.max(1);
-        // If the connections took turns, a trickle of jobs would keep all of them open.
+        // Reuse the most recently used connection. In FIFO order, even a trickle of jobs would keep
+        // every connection from timing out.
         let pool = Pool::builder(manager).max_size(max).queue_mode(QueueMode::Lifo);
         Ok(Self {
             pool: Arc::new(pool.pre_recycle(recycle).build().map_err(|error| error.to_string())?),
@@ -74,7 +77,8 @@ impl ConnectionPool {
         })
     }
 
-    /// Takes a connection. If no further one can be opened, waits for one that is in use.
+    /// Takes a connection from the pool. If all are in use and the pool cannot grow, waits until
+    /// one is returned.
     ///
     /// # Errors
     /// Returns the reason if the pool has no connection at all and cannot open one.
@@ -100,8 +104,9 @@ impl ConnectionPool {
         }
     }
 
-    /// Reuses or opens a connection. The callers of an empty pool share one login, because
-    /// PostgreSQL may refuse all of several concurrent logins for its last free connection.
+    /// Reuses or opens a connection. While the pool is empty, concurrent callers share one login.
+    /// If several logins compete for the server's last free connection, PostgreSQL may refuse them
+    /// all.
     async fn try_take(&self) -> Result<Object, String> {
         let began = Instant::now();
         let mut failure = Some(self.first_login.lock().await).filter(|_| self.is_empty());

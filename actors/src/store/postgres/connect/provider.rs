@@ -1,10 +1,10 @@
-//! Chooses the cryptography behind TLS.
+//! Chooses the rustls crypto provider for TLS connections.
 
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// Returns ring, whatever the application uses.
+/// Returns the `ring` provider, even if the application has installed a different one.
 #[cfg(feature = "postgres")]
 #[allow(
     deprecated,
@@ -14,12 +14,13 @@ pub(super) fn provider() -> Result<Arc<CryptoProvider>, String> {
     Ok(Arc::new(rustls::crypto::ring::default_provider()))
 }
 
-/// Returns the provider that the application has installed, or else the only one that rustls's
-/// features enable.
+/// Returns the crypto provider that the application has installed. If there is none, returns the
+/// provider that rustls's Cargo features select.
 #[cfg(not(feature = "postgres"))]
 #[allow(deprecated, reason = "no other function applies the features of rustls")]
 pub(super) fn provider() -> Result<Arc<CryptoProvider>, String> {
-    // rustls applies its features only in a builder, which panics unless they name one provider.
+    // Only a config builder selects a provider from rustls's Cargo features. The builder panics
+    // unless they enable exactly one provider.
     let provider = || rustls::ClientConfig::builder().crypto_provider().clone();
     std::panic::catch_unwind(provider).map_err(|_| {
         "rustls has no default provider; call `CryptoProvider::install_default` before connecting, \

@@ -76,7 +76,7 @@ impl ServerCertVerifier for Verifier {
         }
         let key = public_key(certificate)?;
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        // In TLS 1.2, one scheme stands for several algorithms.
+        // In TLS 1.2, a signature scheme can map to several algorithms, so try each of them.
         let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
         if algorithms.any(|it| key.verify_signature(*it, message, signed.signature()).is_ok()) {

@@ -44,8 +44,8 @@ impl Claimant {
         format!(r#"{{"owner":{},{}"#, to_json(self), &request[1..])
     }
 
-    /// Handles a call whose reply was lost. Makes the next exchange release the call's claims,
-    /// unless the `reply` to the retry reports them.
+    /// Handles a call whose reply was lost. The next exchange will release the children that the
+    /// call claimed, unless `reply` (the reply to the retry) reports those claims.
     pub(crate) fn mark_in_doubt(&self, database: &PgDatabase, reply: Option<&str>) {
         if !matches!(reply.map(serde_json::from_str), Some(Ok(Saved::Claimed(_)))) {
             let stamps = self.stamp + 1..=self.stamp + self.children as i64;

@@ -30,8 +30,8 @@ const AWAIT_SINGLE: &str = "
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT 1 FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
-/// Makes the jobs `$1` due now. If `$2` is true, only halted flows are changed. It chooses which of
-/// a flow's sleeps to end in the same way as `skipped_ms`, and ends the backoffs of all its steps.
+/// Makes the jobs `$1` due now. If `$2` is true, only halted flows are changed. For a flow, this
+/// also ends all step backoffs and the next sleeps, which are chosen as in `skipped_ms`.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (
@@ -72,7 +72,7 @@ fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, PgError> {
 
 impl Task for RunNow {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        // A job enqueued through SQL may be invisible until it is settled.
+        // Settle first, because a job enqueued through SQL may be invisible until then.
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
@@ -104,8 +104,8 @@ impl Task for CancelUnstarted {
 
 impl Task for Delete {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        // A dependant enqueued through SQL protects its prerequisites from deletion only once it is
-        // settled.
+        // Settle first. Until then, a dependant enqueued through SQL does not protect its
+        // prerequisites from deletion.
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |conn: &PgConnection| {

@@ -122,8 +122,8 @@ pub async fn insert_batch(
     let ids: Vec<JobId> = jobs.iter().map(|(_, job)| job.id).collect();
     let reserved = reserve_keys(client, schema, &jobs).await?;
     for ((_, job), holder) in jobs.iter_mut().zip(reserved) {
-        // Use the holder's id, so that the insert returns the holder even if it finishes in the
-        // meantime.
+        // If another job holds the unique key, insert under that job's id. The insert then returns
+        // that job even if it finishes in the meantime.
         job.id = holder.map_or(job.id, job_id);
     }
     let (mut accepted, mut holders) = (Vec::new(), HashMap::<JobId, JobId>::new());

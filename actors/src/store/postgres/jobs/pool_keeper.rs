@@ -14,11 +14,11 @@ use super::transactions::Transactions;
 use crate::store::messages::StoreHandle;
 use crate::store::postgres::bounds::SHORTAGE_PAUSE;
 
-/// Tries to open the pool's first connection on `arbiter`, and returns a channel that holds
-/// `handlers` whenever the pool has been refused its only connection.
+/// Tries to open the pool's first connection on `arbiter`. Returns a watch channel of the handlers
+/// that cannot run: all of `handlers` while the pool cannot get any connection, and otherwise none.
 ///
-/// The node takes no jobs of those handlers meanwhile, so a task repeats the login in their place.
-/// That task ends when the channel is dropped.
+/// The node claims no jobs for those handlers, so no job would retry the login. A background task
+/// retries it instead, until the channel is dropped.
 pub async fn keep_connected(
     pool: Arc<Transactions>,
     handlers: SortedSet<HandlerName>,
@@ -57,8 +57,8 @@ async fn keep(
     }
 }
 
-/// Sends one request on the connection for jobs and one on that for leases. On a full server, the
-/// pool would otherwise take the place of one that is reconnecting.
+/// Returns whether the connections for jobs and for leases both answer a request. If either is
+/// reconnecting, the pool must not take the server's last free connection.
 async fn has_essential_connections(store: &StoreHandle) -> bool {
     store.call(ReadClock).await.is_ok() && store.call(Leases).await.is_ok()
 }

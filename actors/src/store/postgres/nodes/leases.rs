@@ -58,7 +58,8 @@ const NOTE_HANDLERS: &str = "
     ON CONFLICT DO NOTHING";
 const NOTE_QUEUES: &str = "
     INSERT INTO meshwork.set_queues (digest, queues) SELECT $1, $2 WHERE $2 IS NOT NULL ON CONFLICT DO NOTHING";
-/// Begins a lease. Nodes of schema version 4 use `term_ms` only if `generation_of_4` is current.
+/// Begins a lease. Also sets `generation_of_4`, because nodes of schema version 4 ignore `term_ms`
+/// unless that column matches the lease's generation.
 const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
@@ -132,7 +133,8 @@ async fn register(
     let (seq, previous): (i32, u64) = (row.try_get(0)?, unsigned(row.try_get(1)?)?);
     let is_own = row.try_get::<_, Option<i64>>(2)? == Some(stamp);
     let was_rewound: bool = row.try_get(3)?;
-    // After losing commits, the store may not know the caller's last generation.
+    // A stored generation below the caller's is not a conflict if the store has lost commits,
+    // because the caller's last registration may be among them.
     let is_taken = |over: Generation| previous > over.0 || previous < over.0 && !was_rewound;
     if !is_own && request.over.is_some_and(is_taken) {
         return Err(StoreError::Taken(request.node.clone(), Generation(previous)).into());

@@ -40,8 +40,8 @@ const REQUEUE: &str = "
     CROSS JOIN meshwork.clock() c
     WHERE s.id = u.id";
 const NOTE_STRIKES: &str = "UPDATE meshwork.nodes SET struck = $2 WHERE seq = $1";
-/// Skips locked jobs, which keep their strike. A registration must not wait for their current owner,
-/// which may be frozen.
+/// Removes one strike from each of the jobs `$1`. Locked jobs are skipped, because a registration
+/// must not wait for a node that may be frozen.
 const WITHDRAW_STRIKES: &str = "
     UPDATE meshwork.job_states s SET
         strikes = greatest(s.strikes - 1, 0), suspect = s.suspect AND s.id <> ALL ($2),

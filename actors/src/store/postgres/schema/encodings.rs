@@ -39,7 +39,7 @@ pub(super) fn expand(call: &str) -> Option<String> {
         ("IS_FIRED", [origin]) => format!("{origin} = '(fired)'"),
         // A cheap test on the JSON text of new jobs, which can have false positives.
         ("MAY_HAVE_TIMERS", [json]) => format!(r#"strpos({json}, '"(timer)"') > 0"#),
-        // Only released migrations use the bare origin.
+        // The origin of timer jobs, without quotes. Only released migrations use this form.
         ("TIMER", []) => "(timer)".into(),
 
         // The kinds of mail.

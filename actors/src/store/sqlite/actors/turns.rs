@@ -78,7 +78,8 @@ const CANCEL_IF_AWAITED: &str = sql!("
     )");
 
 impl Operation for OpenTurns {
-    // A transaction that changes no page writes nothing to the log, and so needs no fsync.
+    // Running as a write is cheap even if nothing changes, because a transaction that changes no
+    // page needs no fsync.
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {

@@ -484,7 +484,8 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<La
             transaction.pragma_update(None, "user_version", known)?;
         }
         Layout::Shared => {
-            // Otherwise renaming a table fails if one of the application's views is invalid.
+            // Without this pragma, renaming a table fails if any of the application's views is
+            // invalid.
             transaction.pragma_update(None, "legacy_alter_table", true)?;
             migrations.try_for_each(|migration| transaction.execute_batch(&prefixed(migration)))?;
             transaction.execute("DELETE FROM meshwork_schema", [])?;

@@ -16,7 +16,8 @@ pub(crate) fn remove_statistics(file: &Connection) -> rusqlite::Result<()> {
         }
     }
     if removed > 0 {
-        // A connection keeps the statistics that it has loaded until the schema's version changes.
+        // Bump the schema version, so that connections discard the statistics that they have
+        // loaded.
         let version: i32 = file.pragma_query_value(None, "schema_version", |row| row.get(0))?;
         file.pragma_update(None, "schema_version", version.wrapping_add(1))?;
     }

@@ -45,8 +45,8 @@ pub(crate) fn is_held(tx: &Tx<'_>, tenant: &str, key: &str) -> rusqlite::Result<
 pub(crate) fn release(tx: &Tx<'_>, flow: JobId) -> rusqlite::Result<()> {
     let key =
         tx.connection.prepare_cached(RELEASE)?.query_row([flow.as_bytes()], |row| row.try_into());
-    // A node claims at once after finishing a job with a serial key. The job that ended this hold
-    // may not have the key, so the node needs a nudge.
+    // Nudge the node if the key's next job was released. A node claims by itself after finishing a
+    // job with a serial key, but the job that ended this hold may not have the key.
     if let Some(key) = key.optional()?
         && follow_key(tx, &key)?
     {

@@ -9,7 +9,8 @@ use super::mailbox::decode_job;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, infallible};
 
-/// Selects the job of a flow's oldest signal to pass on, and whether the flow has received a signal.
+/// Selects the successor job from the oldest unread signal of flow `?1` that has one. Also selects
+/// whether the flow has received any signal.
 const OLDEST: &str = "
     SELECT successor, EXISTS (SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND is_read)
     FROM meshwork_mail INDEXED BY meshwork_successors
@@ -19,7 +20,8 @@ const MOVE: &str = "
     WHERE job = ?1 AND successor IS NOT NULL AND is_read = 0";
 const MARK: &str =
     "UPDATE job_states SET has_steps = 1 WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
-/// Takes undelivered signals out of the index, because settling is cheaper while that is empty.
+/// Removes a flow's unread signals from the index `meshwork_successors`, because settling is
+/// cheaper while that index is empty.
 const DROP: &str = "
     UPDATE meshwork_mail INDEXED BY meshwork_successors SET successor = NULL
     WHERE job = ?1 AND successor IS NOT NULL AND is_read = 0";
@@ -27,7 +29,7 @@ const DROP: &str = "
 /// Starts the successor of a flow that has succeeded, if it has signals to pass on.
 pub(super) fn start_successor(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
     let mut read = tx.connection.prepare_cached(OLDEST)?;
-    // A damaged entry must not keep the flow from succeeding.
+    // Ignore a successor that cannot be decoded, so that the flow can still succeed.
     let oldest = read.query_row([seq], |row| Ok((decode_job(row, 0).ok(), row.get::<_, bool>(1)?)));
     let Some((job, has_received)) = oldest.optional()? else { return Ok(()) };
     if let Some(job) = job.filter(|_| has_received) {

@@ -397,8 +397,8 @@ impl Operation for Scan {
         true
     }
 
-    /// Returns a size that limits how many scans run between two commits. Reading a row costs at
-    /// most half as much as writing one.
+    /// Returns the scan's weight, which limits how many scans run between two commits. Each row
+    /// counts as half a unit, because reading a row costs at most half as much as writing one.
     fn units(&self) -> usize {
         self.rows.min(SCAN_ROWS_MAX).div_ceil(2) as usize
     }

@@ -253,8 +253,8 @@ pub(crate) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
     }
     for &seq in seqs {
         let Some((key, was_replaced, state)) = key_of(tx, seq)? else { continue };
-        // A dead leader can be replaced before every job in its burst has received the leader's
-        // outcome.
+        // Skip replaced jobs, except dead ones. A dead leader can be replaced before it has passed
+        // its outcome to every job in its burst.
         if was_replaced && state != JobState::Dead {
             continue;
         }

@@ -111,7 +111,8 @@ fn admit(database: &Database) -> StoreResult<Option<i64>> {
         vec![Box::new(QueuedOperation::new(admit, Some(caller)))];
     database.write(&mut batch);
     batch.into_iter().for_each(PendingRequest::reply);
-    // An exhausted cooperative budget must not hide the reply.
+    // The reply has already been sent. Without `unconstrained`, it would look pending if tokio's
+    // cooperative budget were exhausted.
     unconstrained(reply).now_or_never().and_then(Result::ok).unwrap_or(Err(StoreError::Stopped))
 }
 

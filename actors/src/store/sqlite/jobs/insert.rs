@@ -69,8 +69,8 @@ impl Operation for Insert {
             None
         };
         let may_flood = self.jobs.iter().filter(|job| job.spec.terms.limit.is_some()).count() > 1;
-        // The cached limit rules are refreshed only when a lease is checked, so they may be stale
-        // if this insert claims nothing.
+        // If this insert claims nothing, it has not checked a lease, so the cached limit rules may
+        // be stale. Reread them if several jobs have limit keys.
         let rules = if owner.is_none() && may_flood { tx.read_limits()? } else { tx.limits() };
         let admitted = rules.map(|rules| admit_insert(&rules, tx, self, tx.now.monotonic_ms));
         let mut admitted = admitted.transpose()?.into_iter().flatten();

@@ -68,9 +68,9 @@ const NAMED: &str = "
     WHERE w.id = ?1 ORDER BY p.nth";
 const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
-/// Keeps the dependency edge of a job that was cancelled because its prerequisite failed. This
-/// statement applies when that prerequisite is deleted after succeeding on a retry. Without any
-/// edge, a manual retry of the cancelled job would be refused. No job has the seq -1.
+/// Keeps the edges from dependants that job `?1` cancelled by failing. Used when `?1` is deleted
+/// after succeeding on a retry. The edges then point to the unused seq -1. A dependant without any
+/// edge could not be retried manually.
 const KEEP: &str = sql!("
     UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
         AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = " PREREQUISITE_FAILED ")");

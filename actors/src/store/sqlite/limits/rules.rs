@@ -26,9 +26,9 @@ const WAKE_PREFIX: &str =
     "UPDATE limit_wakes SET at_ms = 0 WHERE substr(limit_key, 1, length(?1)) = ?1";
 const BUCKETS: &str = "SELECT name, full_at_us, interval_us FROM limit_buckets WHERE scope = ?1";
 const REVOKE: &str = sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1 WHERE seq = ?1 AND state = " CLAIMED);
-/// For each limit key, tenant, queue or handler (as scope `?1` selects), counts the claimed or
-/// running jobs and the waiting jobs. Unless `?2` is negative, it reads at most `?2` waiting jobs,
-/// and also counts jobs without a limit key.
+/// Counts held (claimed or running) and waiting jobs, grouped by the scope `?1`: limit key, tenant,
+/// queue or handler. If `?2` is 0 or more, reads at most `?2` waiting jobs, and includes jobs
+/// without a limit key.
 const USES: &str = sql!("
     SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
         sum(s.is_held), sum(NOT s.is_held)
