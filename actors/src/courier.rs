@@ -172,8 +172,8 @@ impl Handler<Dispatch> for Courier {
         if !is_returned {
             self.services.report_unsent_as_loss(&to);
         }
-        // If the stream still works and the service got its payloads back, the service can notify
-        // the peer itself.
+        // Notify the peer of the loss, unless the service can do so itself. For that, the service
+        // needs its payloads back and a working stream.
         if !is_returned || cause == UnsentCause::Unreachable {
             self.notify_peer(&to);
         }

@@ -199,7 +199,8 @@ impl Handler<Unsent> for SingletonRouter {
                     let reply = Reply::InvalidReply(reason.into());
                     self.send(to.clone(), SingletonPayload::Reply(id, reply), ctx);
                 }
-                // The caller gets `LinkLost` from its own courier, or times out.
+                // Drop any other payload. Its caller gets `LinkLost` from the courier on the
+                // caller's node, or times out.
                 _ => {}
             }
         }

@@ -55,7 +55,7 @@ impl Admin<'_> {
         is_paused: bool,
     ) -> StoreResult<(bool, bool)> {
         let has_changed = self.set_paused(queue.clone(), is_paused).await?;
-        // The change is committed, so a failure of this check is not a failure of the action.
+        // Ignore an error from this check, because the pause or resume is already committed.
         let is_unknown =
             (is_paused || !has_changed) && self.was_queue_used(queue).await == Ok(false);
         Ok((has_changed, is_unknown))

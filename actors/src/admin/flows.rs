@@ -29,8 +29,9 @@ impl Admin<'_> {
         self.post(signal.into_start(job)?).await
     }
 
-    /// Like [`signal_or_start`](Self::signal_or_start), but returns `refusal` instead of inserting `job`.
-    /// A signal that is accepted can still start `job` as a successor.
+    /// Like [`signal_or_start`](Self::signal_or_start), but if no job holds the unique key, returns
+    /// `refusal` instead of inserting `job`. If the signal is accepted, `job` may still start later
+    /// as the receiver's successor.
     pub async fn signal_or_refuse(
         self,
         signal: SendSignal,

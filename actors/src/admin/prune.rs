@@ -87,7 +87,8 @@ impl Admin<'_> {
             return Ok((removed >= max).then_some(from_ms));
         }
         let mut listed = self.store.call(ListEnded { state, age, from_ms, max }).await?;
-        // The store restarts the listing if the cursor is in the future.
+        // Drop jobs that precede the cursor. The store lists from the beginning if the cursor is in
+        // the future.
         listed.retain(|job| job.finished_ms >= from_ms);
         let Some(until_ms) = listed.last().map(|job| job.finished_ms) else { return Ok(None) };
         let jobs: Vec<_> =

@@ -55,7 +55,8 @@ impl Admin<'_> {
         })
     }
 
-    /// Lists the short periods that came from settings which no live node has.
+    /// Lists the rules that came from a node's settings, but that no live node declares any more.
+    /// Only rules that delete jobs sooner than the default are included.
     pub async fn leftover_retention(self) -> StoreResult<Vec<LeftoverRule>> {
         let policy = Policy::decode(&self.state(Policy::key()).await?)?;
         Ok(self.observe_nodes(policy).await?.leftovers())

@@ -30,9 +30,8 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
-            // An alert reports that no node runs the singleton. Dismiss that alert only if it
-            // applied before this call. An operator who resumes a halted singleton expects it to
-            // start, and must be alerted if it does not start.
+            // Dismiss the "no node runs this singleton" alert only if it was already raised. If a
+            // halted singleton fails to start after this call, the operator must still be alerted.
             if before.is_absent(&self.store.call(Leases).await?) {
                 holder.dismissed = holder.token;
             }

@@ -160,7 +160,8 @@ impl Handler<Dispatch> for Relay {
     type Result = ();
 
     fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
-        // The hub finds its peers in the store, sooner than the links show them.
+        // Assume that the peers of `LiveHub` are alive. The hub reads them from the store, so it
+        // can know of a peer before `links` does.
         let is_live = service == ParcelService::Live || self.identity.links().is_unlinked(&to);
         let input = |bytes| Input::Payload { to: to.clone(), is_live, service, bytes };
         self.inputs(payloads.into_iter().map(input), ctx);

@@ -158,7 +158,7 @@ impl SubjectFeed {
         wake(state);
     }
 
-    /// Returns the arrival of the oldest unread update, and the size of all of them.
+    /// Returns when the oldest unread update arrived, and the total size of the unread updates.
     pub(super) fn unread(&self) -> Option<(Instant, usize)> {
         let state = self.lock();
         Some((state.backlog.unread_since()?, state.backlog.bytes()))
@@ -168,8 +168,8 @@ impl SubjectFeed {
         self.lock().backlog.clear();
     }
 
-    /// Ends the streams outside of handlers and singletons, without their unread updates. Updates
-    /// keep arriving, so a slow subscriber would never reach the last one.
+    /// Ends the subscribers' streams at once, except those opened by handlers and singletons.
+    /// Unread updates are skipped, because a slow subscriber might never catch up.
     pub(super) fn cut(&self) {
         let mut state = self.lock();
         state.is_cut = true;

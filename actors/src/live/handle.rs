@@ -48,9 +48,10 @@ pub(super) enum HubCommand {
 struct WantedSubjects {
     here: HashMap<Subject, Arc<SubjectFeed>>,
     elsewhere: HashSet<Subject>,
-    /// The hashes of the topics that the hub has already recorded as published on.
+    /// The hashes of the topics for which the hub has already recorded a published message.
     used: HashSet<u16>,
-    /// Whether the hub needs the changes of every actor, because its node has just started.
+    /// Whether the hub needs the state changes of every actor. A node that has just started keeps
+    /// them for watchers that have not registered yet.
     all_states: bool,
     is_closing: bool,
 }
@@ -126,8 +127,8 @@ impl Live {
         error
     }
 
-    /// Ends the streams that were opened outside of handlers and singletons, and refuses new ones, so
-    /// that a server can finish the responses that they feed.
+    /// Ends the open streams and refuses new ones, so that a web server can finish its streaming
+    /// responses. The streams of handlers and singletons are exempt.
     pub fn end_streams(&self) {
         self.0.has_ended_streams.send_replace(true);
         let feeds: Vec<_> = self.wanted().here.values().cloned().collect();
@@ -136,7 +137,8 @@ impl Live {
         }
     }
 
-    /// Returns a future that completes when a stream that the caller opens now has to end.
+    /// Returns a future that completes once [`Live::end_streams`] has been called. If the caller is
+    /// a handler or a singleton, the future never completes.
     pub fn stream_end(&self) -> StreamEnd {
         let (is_exempt, mut has_ended) = (is_in_handler(), self.0.has_ended_streams.subscribe());
         Box::pin(async move {
@@ -146,8 +148,8 @@ impl Live {
         })
     }
 
-    /// Ends all subscriptions, rejects further messages on topics, and waits until the peers have
-    /// received the last accepted ones.
+    /// Ends all subscriptions and rejects further messages on topics. Then waits, for a limited
+    /// time, until the peers have received the messages that were already accepted.
     pub async fn close(&self) {
         self.wanted_mut().is_closing = true;
         let (caller, closed) = oneshot::channel();

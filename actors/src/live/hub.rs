@@ -77,7 +77,7 @@ pub struct LiveHub {
     payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
     has_route: Option<HasRoute>,
-    /// The value of [`ReliableHub::keeps_states`] that `live` has.
+    /// The value of [`ReliableHub::keeps_states`] that was last passed to `live`.
     keeps_states: bool,
     recipients: Recipients,
 }
@@ -110,7 +110,8 @@ impl LiveHub {
         }
     }
 
-    /// Keeps a process without a route out of the list of subscribers, so that no node waits for it.
+    /// Sets a check for whether this process can reach the nodes. While the check fails, the
+    /// process does not register as a subscriber, so that no node waits for it.
     #[must_use]
     pub fn with_route_check(self, has_route: HasRoute) -> Self {
         Self { has_route: Some(has_route), ..self }
@@ -139,7 +140,7 @@ impl LiveHub {
             }
             let subscribers = subscribers.call(ListSubscribers { name: name.clone(), subscribes });
             let log = |error: StoreError| tracing::debug!(%error, "failed to list subscribers and nodes; will retry");
-            // This process's entry must be committed before the leases are read.
+            // Wait until this process's subscriber entry is committed before reading the leases.
             let subscribers = subscribers.await.map_err(log).ok()?.into_iter().collect();
             let owners =
                 leases.call(Leases).await.map_err(log).ok()?.into_iter().map(|it| it.owner);

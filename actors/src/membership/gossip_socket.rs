@@ -242,7 +242,9 @@ impl StreamHandler<RawDatagram> for GossipSocket {
     fn handle(&mut self, RawDatagram { from, mut bytes }: RawDatagram, _: &mut Self::Context) {
         let (keyring, metrics) = (self.endpoint.keyring.load(), &self.endpoint.metrics);
         match self.datagrams.incoming(Clock.now(), &keyring, from, &mut bytes) {
-            // If the sender does use this node's database, its TCP ping merges the two groups.
+            // Drop datagrams from senders that are not known to use this node's database. If a
+            // sender does use it, the sender's TCP ping will confirm that and merge the two link
+            // groups.
             Ok(it)
                 if self
                     .endpoint

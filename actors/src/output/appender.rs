@@ -228,8 +228,8 @@ fn next_request(due: &VecDeque<Queued>) -> AppendOutput {
     AppendOutput { chunks }
 }
 
-/// Sends a write in parts, between which the store can serve other tenants. If there are none, it
-/// commits the parts together.
+/// Splits a write into parts, so that the store can serve other tenants between them. If no other
+/// tenant is waiting, the store commits the parts together.
 async fn append(
     store: &StoreRecipient<AppendOutput>,
     due: &VecDeque<Queued>,

@@ -179,9 +179,8 @@ impl PollerTask {
         Ok(())
     }
 
-    /// Resends the result of a job's last poll. A follower that expects an announcement waits for
-    /// it until the next poll result. A slow follower may start that wait after the job has become
-    /// idle, when no new result would come.
+    /// Resends the result of a job's last poll, to wake its followers. A follower stops waiting for
+    /// an announcement at the next poll result, and an idle job produces no new results.
     fn repeat_result(&self, job: JobId) {
         if let Some(polls) = self.jobs.get(&job) {
             polls.send_modify(|_| {});

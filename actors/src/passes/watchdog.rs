@@ -46,8 +46,8 @@ pub struct Watchdog {
     awaited: HashMap<ProcessIdentity, SpawnHandle>,
     subscribers: Subscribers<PassEvent, WorkersPresent>,
     on_removal: Option<Box<dyn FnOnce(String) + Send>>,
-    /// This process's client. `progress` holds the reports of its running passes as of the last
-    /// poll.
+    /// The index of this process's client. The watchdog polls that client's passes for progress
+    /// reports, and keeps the latest reports in `progress`.
     client: Option<ClientIndex>,
     progress: Vec<PassProgress>,
 }

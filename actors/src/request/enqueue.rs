@@ -728,9 +728,9 @@ impl UntypedEnqueue {
         }
     }
 
-    /// Converts the request into a job that inherits its handler's queue and maximum number of
-    /// attempts, unless the request sets them. Every producer uses this conversion. A node that has
-    /// the handler then fills in the values, and otherwise the store does.
+    /// Converts the request into a job. If the request sets no queue or attempt limit, the job is
+    /// marked to inherit its handler's default. A node that has the handler fills in those
+    /// defaults, or else the store does. Every producer uses this conversion.
     #[doc(hidden)]
     pub fn into_detached_job(self, origin: &NodeId, now_ms: u64) -> job::JobSpec {
         let inherits = self.inherits();

@@ -85,14 +85,15 @@ impl FailureLog {
         }
     }
 
-    /// Adds interrupted jobs that may be dead, and of which this node knows only the ids.
+    /// Adds the ids of interrupted jobs that may be dead. These jobs have to be read from the store
+    /// before they can be logged.
     pub fn add_unread(&self, jobs: &[JobId]) {
         self.unread().extend(jobs);
         self.on_unread.notify_one();
     }
 
-    /// Locks the jobs that have to be read from the store before they can be logged. The slots of
-    /// the interrupted nodes bound their number.
+    /// Locks the list of jobs that have to be read from the store before they can be logged. Its
+    /// length is bounded by the number of slots on the interrupted nodes.
     pub fn unread(&self) -> MutexGuard<'_, Vec<JobId>> {
         self.unread.lock().unwrap_or_else(PoisonError::into_inner)
     }

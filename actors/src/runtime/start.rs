@@ -51,7 +51,8 @@ where
 
     /// Builds the actor with `make` on `arbiter`, and starts it there. If the arbiter has stopped,
     /// reports that to `deaths`.
-    // Inlining compiles the drop code of the actor only in the codegen unit that builds it.
+    // With `#[inline]`, the actor's drop code is compiled only in the codegen unit that builds the
+    // actor.
     #[inline]
     pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &DeathReporter, make: F) -> RunningActor
     where

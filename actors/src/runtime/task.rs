@@ -30,8 +30,8 @@ fn spawn_boxed(future: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
 
 /// Spawns `future` on the current arbiter, or else on the current tokio runtime.
 ///
-/// Use this for a task that an attempt starts and that must outlive it. A test can run attempts
-/// without an arbiter, on a `LocalSet` that it drops afterwards.
+/// Use this for a task that must outlive the attempt that starts it. A test may run attempts
+/// without an arbiter, on a temporary `LocalSet` whose tasks are dropped with it.
 ///
 /// # Panics
 ///

@@ -114,9 +114,9 @@ impl SingletonHost {
                     Effect::Done => break 'compete,
                 }
             }
-            // A busy actor exhausts the task's cooperative budget, so the `select!` branches after
-            // the actor's are exempt from the budget. Each iteration consumes budget here instead,
-            // so that a flood of calls cannot block the thread.
+            // Consume tokio's cooperative budget, so that a flood of calls cannot block the thread.
+            // The `select!` branches after `poll_actor` ignore the budget, because a busy actor
+            // would use it up and starve them.
             consume_budget().await;
             let check_at = run.as_ref().map(|_| Clock.now() + LEASE_CHECK_EVERY);
             let wake_at = check_at.or(candidate.poll_timeout());

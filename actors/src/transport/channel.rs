@@ -57,7 +57,7 @@ pub struct Endpoint {
     pub keyring: Arc<ArcSwap<Keyring>>,
     /// The node's counters.
     pub metrics: Arc<Metrics>,
-    /// Checks that peers use the node's database. An endpoint without a lease has none.
+    /// Checks that peers use the node's database. `None` for an endpoint without a lease.
     pub linker: Option<Arc<Linker>>,
 }
 
@@ -177,8 +177,8 @@ impl Endpoint {
     }
 
     /// Checks that the peer of a completed handshake belongs to this mesh and uses its database.
-    /// `local` must be the value that the handshake has stated, so that both sides agree on whether
-    /// their groups differ.
+    /// `local` must be the value that this node sent in the handshake, so that both sides compare
+    /// the same two link groups.
     async fn link(
         &self,
         local: &Local,

@@ -1,4 +1,5 @@
-//! Shares a node's [`LinkGroup`] among its sockets, and looks up peers in the store for it.
+//! Shares a node's [`LinkGroup`] among its sockets, and looks up peers in the store to decide
+//! whether they may join the group.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -63,10 +64,11 @@ impl Linker {
         self.group.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether `peer`, which has stated `group`, is known to use this node's database.
+    /// Returns whether `peer` is known to use this node's database. `group` is the link group that
+    /// the peer sent.
     ///
-    /// A peer of wire version 6 states no group. It must be in the member table, whose records come
-    /// only from accepted peers.
+    /// A peer of wire version 6 sends no group. Such a peer is accepted if it is in the member
+    /// table, because the table's records come only from accepted peers.
     pub(crate) fn accepts(&self, peer: &Sender, group: Option<ProcessToken>) -> bool {
         match group {
             Some(group) => self.group().accepts(group),
@@ -83,12 +85,13 @@ impl Linker {
         lease.map_or(PeerCheck::Unavailable, |lease| LinkGroup::check(theirs, lease.as_ref()))
     }
 
-    /// Checks a peer that has stated no credentials.
+    /// Checks a peer that sent no credentials in its handshake.
     pub(super) async fn check_without_token(&self, peer: &Sender) -> Result<(), StreamError> {
         if self.accepts(peer, None) {
             return Ok(());
         }
-        // `doctor` and starting nodes have no lease to look up, and need only the handshake.
+        // Refuse `doctor` and starting nodes without a lookup. They have no lease, and need only
+        // the handshake.
         if peer.generation == Generation::default() {
             return Err(StreamError::DatabaseUnconfirmed);
         }
@@ -96,7 +99,8 @@ impl Linker {
         self.group().check_without_token(peer, lease.as_ref())
     }
 
-    /// Logs the refusal of `peer` if the reason is a copy of the database.
+    /// Logs that `peer` was refused, if the reason is that the two nodes use different copies of
+    /// the database.
     pub(super) fn report(&self, peer: &Sender, refusal: &StreamError) {
         if *refusal == StreamError::DatabaseCopy
             && let Ok(warnings) = self.warnings.lock()

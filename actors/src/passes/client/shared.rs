@@ -57,8 +57,8 @@ pub(super) struct Shared {
     pub(super) sink: OnceLock<Sink>,
     /// Whether the collector thread was started.
     pub(super) has_collector: AtomicBool,
-    /// The completions of passes that were submitted for `poll` and then withdrawn. Their slots
-    /// stay in use until delivery, so the number of slots bounds this queue.
+    /// The completions of withdrawn passes, kept for the next `poll`. Their slots stay in use until
+    /// delivery, so the number of slots bounds this queue.
     returned: Mutex<VecDeque<Completion<'static>>>,
     has_returned: AtomicBool,
     /// The number of polls that found a completion. It determines which of those polls read the

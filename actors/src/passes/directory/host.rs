@@ -171,8 +171,8 @@ impl PassHost {
                 Err(source) => Err(OpenError::Io { doing: "read", path: path.clone(), source }),
             }
         };
-        // If the directory is moved or replaced between the two opens, the error wrongly blames the
-        // lock file. A second attempt sees the new state.
+        // Retry once. If the directory was moved or replaced between opening the pass file and the
+        // lock file, the first error wrongly blames the lock file.
         let (file, locks) = open().or_else(|_| open())?;
         let ring = PassRing::mapped(file);
         PassSnapshot::take(&ring, &locks).map_err(|source| OpenError::Io {

@@ -89,7 +89,7 @@ impl LocalWorkers {
         has_suspect: bool,
     ) -> ExclusiveRunStatus {
         let mut members = self.members();
-        // A pass that was abandoned at its deadline may never finish, so nobody waits for it.
+        // Ignore workers whose pass was abandoned at its deadline, because it may never finish.
         let counts = |other| other != worker && !ring.worker(other).deadline().is_abandoned();
         let others = members.statuses.iter().filter(|(other, _)| counts(**other));
         let others: Vec<ExclusiveRunStatus> = others.map(|(_, status)| *status).collect();

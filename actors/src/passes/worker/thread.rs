@@ -342,9 +342,9 @@ impl Worker {
                     ExclusiveRunStatus::Paused | ExclusiveRunStatus::Waiting => {
                         let (own, is_lifted) =
                             (own_clients(host), host.local_workers().is_pause_lifted());
-                        // Register as asleep only if some pass could be exempt from the pause in
-                        // claiming. Otherwise clients would waste a wake-up on a worker that cannot
-                        // claim their passes.
+                        // Accept wake-ups only if this worker may claim some passes despite the
+                        // pause. Otherwise clients would wake a worker that cannot run their
+                        // passes.
                         if is_lifted || !own.is_empty() {
                             ring.fall_asleep(worker);
                         }
