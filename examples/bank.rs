@@ -56,7 +56,7 @@ impl Handles<Deposit> for Account {
     }
 }
 
-/// The reply is whether the account covered the amount.
+/// Moves money to another account. The reply is whether the balance was sufficient.
 #[derive(Serialize, Deserialize)]
 struct Transfer {
     to: usize,
@@ -76,7 +76,7 @@ impl Handles<Transfer> for Account {
     ) -> Result<bool, JobError> {
         let is_covered = self.balance >= it.amount;
         if is_covered {
-            // The new balance, the deposit and the reply are one commit.
+            // The new balance, the deposit message and the reply are committed together.
             self.book(-it.amount);
             cx.send(Self::message(it.to.to_string(), &Deposit(it.amount)))?;
         }

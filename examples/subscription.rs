@@ -37,7 +37,8 @@ async fn first_release(job: Subscription, cx: FlowContext) -> Result<(), JobErro
     renew(job, &cx).await
 }
 
-/// Renames the step. Without the version, the period that is in progress would be billed again.
+/// The second release renames the billing step. A period that began under version 1 keeps the old
+/// name, because it would otherwise be billed again.
 async fn second_release(job: Subscription, cx: FlowContext) -> Result<(), JobError> {
     let name = if cx.version() >= 2 { "bill-with-tax" } else { "bill" };
     cx.step(name, async move |step| charge(job.period, step.idempotency_key()).await).await?;

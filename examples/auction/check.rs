@@ -34,7 +34,8 @@ enum Update {
     Finished { succeeded: String },
 }
 
-/// A stream of states that stays open throughout, so it has to survive the actor's move.
+/// A simulated browser that streams the lot's states. Its stream must stay open when the actor
+/// moves to another node.
 struct Viewer {
     node: SocketAddr,
     states: Body,

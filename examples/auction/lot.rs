@@ -52,7 +52,7 @@ impl Handles<Open> for Lot {
     }
 }
 
-/// The reply is the reason for a refusal, if any.
+/// Places a bid. If the bid is refused, the reply contains the reason.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Bid {
     pub(crate) bidder: String,
@@ -104,7 +104,8 @@ impl Job for Close {
 impl Handles<Close> for Lot {
     async fn handle(&mut self, _: Close, cx: &mut DurableContext<Self>) -> Result<(), JobError> {
         let Some(winner) = self.bids.first() else { return Ok(()) };
-        // The flow and its id in the state are one commit, so a watcher can read its output at once.
+        // The flow is enqueued in the same commit that stores its id in the state. A watcher that
+        // sees the id can therefore read the flow's output at once.
         let id = JobId::new();
         cx.send(Enqueue::new(&Settle(winner.clone())).id(id))?;
         self.settlement = Some(id);
@@ -134,7 +135,8 @@ async fn settle(
     .await?;
     cx.step("ship", async |step| {
         work(&step, "Booking a courier").await?;
-        // The retry replaces the lines of this step, and does not repeat those of the previous one.
+        // Fail once, to show that a retry replaces this step's output and does not repeat the
+        // previous step's output.
         if step.attempt() == 1 {
             work(&step, "No answer; retrying").await?;
             return Err(JobError::retry("the courier did not answer"));

@@ -21,7 +21,7 @@ use std::time::Duration;
 use actix_rt::time::{sleep, timeout};
 use anyhow::{Context, Result, bail};
 
-/// Only a failing run waits this long.
+/// The timeout, which only a failing run reaches.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A child process. Dropping it is a `kill -9`.
@@ -53,7 +53,8 @@ impl Node {
     }
 }
 
-/// Opens the auction, and returns the index of its owner once all nodes send their calls there.
+/// Opens the auction, and waits until all nodes agree on which node runs the actor. Returns that
+/// node's index.
 async fn open(nodes: &[Node]) -> Result<usize> {
     loop {
         let mut hosts: Vec<String> = Vec::new();

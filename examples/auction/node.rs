@@ -50,7 +50,7 @@ where
 {
     let (message, mut retries) = (Lot::message::<M>(KEY, &message), 0..CALL_RETRIES);
     loop {
-        // A clone has the same id, so the message is applied once.
+        // Retrying is safe: each clone has the same id, so the message is applied only once.
         match Mesh::call(&mesh, message.clone()).await {
             Ok(reply) => return Ok(HttpResponse::Ok().json(reply)),
             Err(error) if retries.next().is_none() => return Err(ErrorServiceUnavailable(error)),

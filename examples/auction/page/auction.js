@@ -43,7 +43,7 @@ function showLot(next) {
   element("bids").replaceChildren(...lot.bids.map((bid) => row(bid.bidder, `€${bid.euros}`)));
   element("bid").hidden = lot.settlement !== null;
   element("again").hidden = lot.settlement === null;
-  // An amount that the user is typing stays as it is.
+  // Suggest the next bid, unless the user is typing an amount.
   if (document.activeElement !== euros && (!best || Number(euros.value) <= price)) euros.value = String(price + 10);
   showClock();
 }
@@ -73,7 +73,7 @@ function follow(id) {
     } else if (reset) {
       for (const [{ step, offset }, shown] of rows) if (step === reset.step && offset >= reset.from) shown.remove();
     } else if (finished) {
-      // Otherwise the browser would reconnect.
+      // Close the stream, or the browser would reconnect.
       output?.close();
       show("outcome", (typeof finished === "object" && finished.succeeded) || "The settlement failed.");
     }

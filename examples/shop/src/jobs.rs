@@ -40,7 +40,7 @@ pub async fn fulfil(job: Fulfil, pool: Data<PgPool>, cx: FlowContext) -> Result<
     cx.sleep("cooling off", COOLING_OFF).await?;
 
     cx.step("fan out", async move |step| {
-        // Named children inherit the tenant, and another try does not duplicate them.
+        // Named children inherit the tenant, and are not duplicated if the step is retried.
         let (job, mut batch) = (step.job(), Batch::new());
         for (nth, product) in products.iter().cloned().enumerate() {
             batch.push(job.child(format!("pack/{nth}"), Enqueue::new(&Pack { product })));

@@ -65,7 +65,8 @@ async fn serve(url: &str, address: &str) -> Result<(), Box<dyn Error>> {
     let server = HttpServer::new(move || {
         let runtime = runtime.clone();
         let app = App::new().app_data(pool.clone()).service(place_order);
-        // Jobs may still use the connections that requests have opened after the server has stopped.
+        // Open database connections on the main runtime, so that jobs can still use them after the
+        // server's workers have stopped.
         app.wrap_fn(move |request, next| runtime.enter(next.call(request)))
     });
     let server = server.listen(listener)?.disable_signals().run();

@@ -92,7 +92,7 @@ fn a_rolling_restart_under_load_fails_no_job_and_leaves_no_slot_idle() {
         let (old, other) = (round % 3, (round + 1) % 3);
         ask("INSERT INTO gate DEFAULT VALUES");
         replicas[old].post("orders", SLOTS);
-        // No payment can finish, so a job left queued despite a free slot would never start.
+        // Payments are blocked, so all slots fill only if the jobs spread to every replica.
         until("the jobs of one replica fill all slots", || count(PAYING) == SLOTS);
         replicas[old].post("orders", SLOTS);
         replicas[old].terminate();
