@@ -134,8 +134,8 @@ impl From<Handle> for AppRuntime {
 /// therefore goes through the node's lease check. Returns `None` if the caller is gone.
 async fn follow<F: Future>(mut polls: watch::Receiver<Waker>, work: F) -> Option<F::Output> {
     let mut work = pin!(work);
-    // `changed` reports the last poll even after the caller is gone, so `has_changed` checks that
-    // the channel is still open.
+    // Also call `has_changed`, which fails once the caller is gone. `changed` alone would still
+    // succeed if the caller polled just before it was dropped.
     while polls.changed().await.is_ok() && polls.has_changed().is_ok() {
         let waker = polls.borrow_and_update().clone();
         if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&waker)) {

@@ -99,7 +99,7 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
         let (begins, begun) = oneshot::channel();
         let log = AttemptLog::current();
         let run = self.threads.pool.run(tenant, weight, move || {
-            // The caller may have given up.
+            // Ignore the error, because the attempt may have been dropped in the meantime.
             let _ = begins.send(());
             attempt_log::CURRENT.sync_scope(log, || {
                 let cx = JobContext(attempt);

@@ -194,7 +194,8 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         let contexts: Vec<_> = jobs.iter().map(|(_, cx)| cx.clone()).collect();
         let call = Guarded::new(async {
             let results = self.handler.call(jobs, &first).await.map_err(JobError::into_end)?;
-            // `cycle` keeps any surplus results, so that the wrong count is reported below.
+            // Without `cycle`, `zip` would drop surplus results, and the count check below would
+            // miss them.
             let results = contexts.iter().cycle().zip(results);
             Ok(results.map(|(cx, result)| checked_end_of::<J>(cx, result)).collect::<Vec<_>>())
         });

@@ -274,7 +274,8 @@ impl Error for Standard {
 /// and `downcast_ref::<JobError>` finds it.
 impl From<JobError> for anyhow::Error {
     fn from(error: JobError) -> Self {
-        // Only the cause can be downcast once the error is boxed.
+        // Also keep the `JobError` as the cause, because only a cause can be downcast once the
+        // `anyhow::Error` is boxed.
         Self::new(Original(error.clone())).context(error)
     }
 }

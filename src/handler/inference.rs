@@ -1,13 +1,15 @@
-//! Tracks from which failed step a handler's error may stem, for the deprecated steps of `JobContext`.
+//! Tracks which failed step may have caused a handler's error. Only the deprecated steps of
+//! `JobContext` need this.
 //!
-//! The journal infers from this [`Origin`] which failure has ended an attempt. Do not extend it: a
-//! declared flow needs none of it.
+//! The journal uses an error's [`Origin`] to infer which step failure ended an attempt. Do not
+//! extend this mechanism, because declared flows do not use it.
 
 use meshwork_protocol::flow::Origin;
 
 use super::polling::{origin, set_origin};
 
-/// Lets a flow recognise the error of a step. Comparisons of errors ignore this tag.
+/// Links a `JobError` to the step failure that may have caused it. Comparisons of errors ignore
+/// this tag.
 #[derive(Clone, Copy, Debug, Eq)]
 pub(super) struct Tag(pub(super) Origin);
 
@@ -23,13 +25,14 @@ impl Tag {
         Self(origin())
     }
 
-    /// Returns the tag of an observed failure that the handler is about to get.
+    /// Returns the tag for a step failure that is about to be returned to the handler.
+    /// `observed_failure` is the failure's number in the journal.
     pub(super) fn of(observed_failure: usize) -> Self {
         attribute(Some(observed_failure));
         Self(Origin::Setback(observed_failure))
     }
 
-    /// Notes that the handler reads the error's message, perhaps to quote it in another.
+    /// Records that the handler has read the error's message, which it may quote in a new error.
     pub(super) fn read(self) {
         if let Origin::Setback(nth) | Origin::After(nth) | Origin::Quoting(nth) = self.0
             && origin() != Origin::After(nth)
@@ -39,7 +42,7 @@ impl Tag {
     }
 }
 
-/// Attributes the errors that the handler creates next to the given observed failure, or to none.
+/// Sets the step failure, if any, to which the handler's subsequent errors are attributed.
 pub(super) fn attribute(observed_failure: Option<usize>) {
     set_origin(observed_failure.map_or(Origin::Unknown, Origin::After));
 }

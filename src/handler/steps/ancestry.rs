@@ -18,9 +18,9 @@ use super::state::flow;
 use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
-/// The maximum number of store reads that try to find out whether a job is a child. The answer
-/// matters if JSON would change the job's result. The job holds its slot meanwhile, so the node
-/// gives up on a failing store after about 30 s.
+/// The maximum number of tries to read from the store whether a job is a child. The job holds its
+/// slot meanwhile, so the node gives up after about 30 s. The read is needed only if the job's
+/// result does not survive a round trip through JSON.
 const RESULT_CHECKS_MAX: usize = 60;
 
 /// The backoff between the reads that [`RESULT_CHECKS_MAX`] counts.

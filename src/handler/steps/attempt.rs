@@ -52,8 +52,9 @@ pub(crate) fn layer(
 /// Reads the job's steps. Returns the attempt's outcome if the handler must not run.
 async fn load(cx: &JobContext, version: u32, is_declared: bool) -> Option<AttemptEnd> {
     let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
-    // Subscribe to hints before reading the steps. A wait that the read reports as quiet is not
-    // polled until a hint arrives, so no hint must be missed.
+    // Subscribe to hints before reading the steps, so that no hint is missed. The read may mark a
+    // wait as quiet (nothing has arrived since its last check), and such a wait relies on a hint to
+    // check the store again.
     let hints =
         cx.0.extensions
             .get::<MailRouter>()

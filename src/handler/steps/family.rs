@@ -188,7 +188,8 @@ impl JobContext {
         };
         let (step, parent) = (reach(self, name, StepKind::Work).await?, self.as_parent());
         let (is_declared, jobs) = (is_declared(self), jobs.into_iter().take(CHILDREN_MAX + 1));
-        // The replay of an undeclared flow does not evaluate the iterator.
+        // Skip the iterator when replaying an undeclared flow. A declared flow always needs the
+        // jobs, to compare them with the stored step.
         let jobs: Vec<_> =
             if is_declared || step.stored().is_none() { jobs.collect() } else { Vec::new() };
         let digest = (is_declared && !jobs.is_empty())

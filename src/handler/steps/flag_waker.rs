@@ -32,8 +32,9 @@ impl FlagWaker {
         std::ptr::addr_eq(waker.data(), self)
     }
 
-    /// Finds out what a handler awaits, after it was polled once with this new waker. `steps` are the
-    /// wakers that its steps held, which have to be polled again.
+    /// Determines whether a handler awaits anything outside its steps. `self` must be a new waker
+    /// with which the handler was polled once. `steps` are the wakers taken from the handler's
+    /// steps, so the caller must poll the handler again to restore them.
     pub(super) fn outside_awaits(self: &Arc<Self>, mut steps: Vec<Waker>) -> OutsideAwaits {
         let has_woken_itself = self.is_woken();
         steps.retain(|waker| !self.is(waker));
@@ -46,7 +47,8 @@ impl FlagWaker {
         }
     }
 
-    /// Keeps the next wake from the task that last called [`poll_woken`](Self::poll_woken).
+    /// Unregisters the task that last called [`poll_woken`](Self::poll_woken), so that the next
+    /// wake only sets the flag.
     pub(super) fn forget_listener(&self) {
         self.listener.take();
     }

@@ -26,7 +26,8 @@ use crate::handler::{JobContext, JobError, inference};
 pub(super) struct ActiveStep<'a> {
     pub(super) cx: &'a JobContext,
     pub(super) name: &'a str,
-    /// The journal's record of the step. It is never a failure.
+    /// The journal's record of the step. A stored failure never appears here, because `look_up`
+    /// returns it as an error.
     pub(super) found: StepLookup,
     kind: StepKind,
     /// Whether the step is polled as part of the handler's future, which is dropped when the
@@ -77,9 +78,9 @@ pub(super) async fn look_up<'a>(
     sources: &[MailSource],
 ) -> Result<ActiveStep<'a>, JobError> {
     let mut step = ActiveStep::enter(cx, name, kind)?;
-    // A sleep in a race is not ordered among the events that the flow missed while suspended. Such
-    // a sleep acts as a timeout. If it has expired, it must win before the other branch starts a
-    // step.
+    // Register a sleep or a wait, so that the events that the flow missed while suspended are
+    // delivered in order. Skip a sleep in a race, which acts as a timeout: if it has expired, it
+    // must win before the other branch starts a step.
     if matches!(kind, StepKind::Sleep(_) | StepKind::Wait)
         && step.is_supervised
         && !StepScope::is_racing(cx)
@@ -130,7 +131,8 @@ impl<'a> ActiveStep<'a> {
         verdict(cx).map_or(Ok(()), Err)?;
         let scope = StepScope::current(cx);
         let is_supervised = scope.is_some();
-        // Only the engine of a declared flow is in the attempt's scope and outside of all steps.
+        // In a declared flow, only the engine may enter a step. The engine is the only caller that
+        // has the attempt's scope and no enclosing step, so refuse all other callers.
         if scope.as_ref().is_none_or(|it| !it.steps.is_empty()) && state::is_declared(cx) {
             let error = format!(
                 "the step `{name}` uses a JobContext, but the handler takes a FlowContext; use that \
@@ -156,7 +158,7 @@ impl<'a> ActiveStep<'a> {
         })
     }
 
-    /// Waits while the step is parked.
+    /// Waits until the journal lets this step proceed.
     async fn wait_while_parked(&self) {
         poll_fn(|task| {
             let mut flow = flow(self.cx);
@@ -278,8 +280,8 @@ impl<'a> ActiveStep<'a> {
         self.fault(Fault::Store, error).await
     }
 
-    /// Notes that the work has failed without an effect. The handler gets the error, unless the
-    /// step is declared and tries again.
+    /// Records that the step's work has failed without a side effect. The returned error goes to
+    /// the handler, unless a declared flow retries the step.
     pub(super) fn fail(&self, error: JobError) -> JobError {
         let mut flow = flow(self.cx);
         if flow.verdict.is_some() {

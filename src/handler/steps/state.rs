@@ -89,7 +89,9 @@ pub(super) fn write(cx: &JobContext, flow: &mut FlowState, mut step: SaveStep) -
     let write = async move {
         let since = Clock.now();
         let saved = match &node {
-            // The deque queues the step under the tenant of its children.
+            // Store the step through the deque owner, which can claim the children in the same
+            // write. It queues that write under the children's tenant, so they must have the job's
+            // tenant.
             Some(node)
                 if step.may_claim()
                     && step.jobs.iter().all(|it| it.spec.tenant == job.spec.tenant) =>

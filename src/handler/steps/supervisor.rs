@@ -106,7 +106,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Polls the handler until no step can be released. Returns `None` if the attempt is over.
+    /// Polls the handler until no more of its waiting steps can proceed. Returns `None` if the
+    /// attempt is over.
     async fn settle(&mut self) -> Option<BranchAction> {
         let mut yields = 0;
         loop {
@@ -207,8 +208,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Wakes the waits that have postponed their first poll. Returns `true` if the handler has to
-    /// be polled.
+    /// Wakes the waits that have postponed their first check of the store. Returns `true` if any
+    /// was woken, in which case the handler must be polled.
     fn poll_postponed(&self) -> bool {
         let woken = {
             let flow = &mut *flow(self.cx);
@@ -263,7 +264,8 @@ impl Supervisor<'_> {
     fn suspend(&self, mut idle: Idle) {
         let flow = &mut *flow(self.cx);
         if idle.outside_awaits == OutsideAwaits::Hidden && flow.journal.is_declared() {
-            // A declared flow does nothing outside its steps, so a mere possibility needs no warning.
+            // Skip the warning about a join whose branches cannot be inspected. A declared flow
+            // does all its work in steps, so suspending such a join should lose nothing.
             idle.outside_awaits = OutsideAwaits::Absent;
         }
         let (end, dropped) =

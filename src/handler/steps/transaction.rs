@@ -75,7 +75,8 @@ impl JobContext {
     ) -> Result<T, JobError> {
         let name = running.name;
         if self.transaction().is_some() {
-            // Handlers that each hold a connection and wait for a second one would deadlock.
+            // Refuse the step, because handlers that each hold a connection and wait for a second
+            // one would deadlock.
             return Err(refusal(
                 self,
                 format!(
@@ -100,7 +101,8 @@ impl JobContext {
                      drop every clone of the PgTransaction before the step returns"
                 ))),
                 (Err(error), transaction) => {
-                    // After a timeout, a rollback would wait for the statement that hangs.
+                    // Skip the rollback after a timeout, because it would wait for the hung
+                    // statement.
                     if let Some(transaction) =
                         transaction.filter(|_| running.timed_out.get().is_none())
                     {

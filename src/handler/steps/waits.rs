@@ -120,7 +120,8 @@ impl<'a, T> FirstOf<'a, T> {
         Self { timeout: Some((limit, value)), ..self }
     }
 
-    /// Separates the wait, which borrows nothing, from the function that converts its answer.
+    /// Splits this into a wait that the engine can own, and a function that converts the winning
+    /// event to a `T`.
     pub(super) fn split(self) -> (OwnedWait, impl FnOnce(OwnedWinner) -> Result<T, String>) {
         let (limit, on_timeout) = self.timeout.unzip();
         let (events, choices) = self.choices.into_iter().unzip();

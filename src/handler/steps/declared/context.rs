@@ -1,4 +1,4 @@
-//! The context of a declared flow: its plain steps, its runs, and the facts that no replay changes.
+//! `FlowContext`, with its methods for plain steps, runs, deadlines and the job's properties.
 
 use std::any::TypeId;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ use crate::handler::{DataType, FromAttempt, JobContext, JobError};
 #[derive(Clone, Debug)]
 pub struct FlowContext(pub(super) JobContext);
 
-/// The need by which a handler declares that it is a flow.
+/// The marker in `FromAttempt::needs` that identifies a handler as a declared flow.
 pub(crate) const FLOW: DataType = DataType { id: TypeId::of::<FlowContext>(), name: "FlowContext" };
 
 impl FromAttempt for FlowContext {
@@ -75,7 +75,7 @@ impl FromAttempt for FlowContext {
     fn from_attempt(cx: &JobContext) -> Result<Self, JobError> {
         match *StepStore::of_job(cx)? {
             _ if is_declared(cx) => {}
-            // A test context runs handlers that are not registered.
+            // A test context runs unregistered handlers, so mark the flow as declared here.
             StepStore::Test(_) => flow(cx).journal.declare(),
             StepStore::Node(_) => {
                 return Err(JobError::permanent(
@@ -215,7 +215,7 @@ impl FlowContext {
         self.0.tick()
     }
 
-    /// Has the engine run a step that needs no retries.
+    /// Submits a step that needs no retries to the engine, and awaits its result.
     pub(super) async fn request<T: 'static>(
         &self,
         name: &str,

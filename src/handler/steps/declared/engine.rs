@@ -1,8 +1,8 @@
 //! Runs the steps of a declared flow beside its handler, and delivers their results one at a time.
 //!
-//! After each result, the handler has a *turn*: it is polled until it can do no more. Its state is
-//! therefore a function of the order of results, which the journal stores. A step that is dropped in
-//! such a turn is dropped in the same turn of every replay.
+//! After each result, the handler gets a *turn*: it is polled until it makes no more progress. The
+//! handler's state therefore depends only on the order of results, which the journal stores. If the
+//! handler drops a step in such a turn, every replay drops that step in the same turn.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -29,12 +29,14 @@ use crate::handler::steps::scope::StepScope;
 use crate::handler::steps::state::{self, flow, store_notes};
 use crate::handler::{JobContext, JobError, polling};
 
-/// The maximum number of polls in one turn. A handler that still wakes itself is in a busy loop.
+/// The maximum number of consecutive polls of a handler that keeps waking itself. Beyond it, the
+/// handler is assumed to be in a busy loop.
 const TURN_POLLS_MAX: usize = 1_024;
 
 type Handler<T> = LocalBoxFuture<'static, Result<T, JobError>>;
 
-/// Wraps the handler of a declared flow, for the supervisor.
+/// Returns a future that runs a declared flow's handler together with its steps. The supervisor
+/// polls this future in place of the handler.
 pub(crate) fn drive<T: 'static>(cx: &JobContext, handler: Handler<T>) -> Handler<T> {
     Box::pin(run(cx.clone(), Box::pin(handler.map(erase))).map(restore))
 }
@@ -47,7 +49,8 @@ fn run(
         let mut engine = Engine::new(&cx, handler);
         engine.turn(Cause::Journal);
         poll_fn(|task| engine.poll(task)).await;
-        // Notes are stored at the end of any other attempt, but not after a success.
+        // If the handler succeeded, store the journal's pending notes here. `conclude` stores them
+        // only for attempts that did not succeed.
         let has_notes =
             matches!(engine.returned, Some(Ok(_))) && flow(&cx).journal.lasting_notes() > 0;
         if has_notes && let Err(error) = store_notes(&cx).await {
@@ -56,19 +59,21 @@ fn run(
         }
         let flow = &mut *flow(&cx);
         match engine.returned.take().filter(|_| !flow.journal.stop_for_replay()) {
-            // A retry would replay the same results, and return the same error.
+            // Make any error permanent, because a retry would replay the same step results and fail
+            // in the same way.
             Some(returned) => returned.map_err(JobError::permanent),
             None => Err(state::stop(flow)),
         }
     })
 }
 
-/// The reason for a turn.
+/// The reason why the engine polls the handler.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// The handler starts, or has got a result.
+    /// The handler is starting, or a step's result is ready for it.
     Journal,
-    /// Something else has woken the handler, which a replay would not repeat.
+    /// Something other than a step has woken the handler, such as a timer. A replay would not
+    /// repeat this event.
     Outside,
 }
 
@@ -82,13 +87,17 @@ struct Engine<'a> {
     /// The requested steps that have not started.
     queued: Vec<Request>,
     tasks: Tasks,
-    /// The dropped steps that are finishing a try or a write. No step starts meanwhile.
+    /// The steps that the handler has dropped, but that are still finishing a try or a store write.
+    /// Queued steps wait until this is empty.
     finishing: HashMap<Arc<str>, Role>,
-    /// The steps that an outside event has dropped, and the end of their grace period.
+    /// The steps that the handler dropped after an outside event, such as a timeout, and a timer
+    /// for the grace period in which they can finish.
     grace: Option<(Vec<Arc<str>>, LocalBoxFuture<'static, ()>)>,
-    /// The timeout of a handler that has no step.
+    /// A timer that runs while the handler is pending without any running step. If it fires, the
+    /// flow halts.
     stall: Option<LocalBoxFuture<'static, ()>>,
-    /// The write of the journal's lasting notes, and their number when it began.
+    /// The write that `poll_flush` has in progress. `flushed` is the value of `lasting_notes` when
+    /// that write began.
     flush: Option<LocalBoxFuture<'a, ()>>,
     flushed: usize,
 }
@@ -96,7 +105,8 @@ struct Engine<'a> {
 impl<'a> Engine<'a> {
     fn new(cx: &'a JobContext, handler: LocalBoxFuture<'static, AnyResult>) -> Self {
         let requests = Rc::<RefCell<Requests>>::default();
-        // tokio's budget would postpone part of a turn, which would then look like an outside event.
+        // Disable tokio's cooperative budget. A forced yield would interrupt the handler's turn,
+        // and the following wake-up would be mistaken for an outside event.
         let handler = unconstrained(StepScope::default().enter(handler));
         Self {
             cx,
@@ -114,14 +124,15 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Returns `Ready` once the handler is gone and its last try has finished.
+    /// Returns `Ready` once the handler has returned or was dropped, and no step is running.
     fn poll(&mut self, task: &mut Context<'_>) -> Poll<()> {
         if polling::is_probe() {
             self.probe();
         }
         self.tasks.begin_round(task.waker());
         loop {
-            // Handle an outside event first, so that its drops are not attributed to a result.
+            // Handle an outside wake-up before delivering a result. If the handler drops a step
+            // because of that wake-up, the drop must not be attributed to the result.
             if self.flag.is_woken() {
                 self.turn(Cause::Outside);
             }
@@ -181,7 +192,8 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Polls the handler until it can do no more, and takes over what it has requested and dropped.
+    /// Polls the handler until it makes no more progress. Then queues the steps that the handler
+    /// has requested, and abandons those that it has dropped.
     fn turn(&mut self, cause: Cause) {
         self.settle();
         while self.offer_next() {
@@ -222,7 +234,8 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Finds out for the supervisor whether the handler awaits anything but its steps.
+    /// Checks whether the handler awaits anything other than its steps, and records the answer for
+    /// the supervisor.
     fn probe(&mut self) {
         let probe = self.flag.relay();
         self.poll_handler(&probe.clone().into());
@@ -297,14 +310,15 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Stores final failures and withdrawals, even if no step begins for a long time.
+    /// Stores the steps' final failures and the withdrawals of dropped waits, without waiting for
+    /// the next step to store them.
     ///
-    /// This waits for the dropped steps. After a crash in such a try, a stored failure would drop the
-    /// step again before it could finish.
+    /// The write is delayed while a dropped step is finishing its try. If the node crashed during
+    /// that try, the replay would see the stored failure and drop the step before it could finish.
     fn poll_flush(&mut self, task: &mut Context<'_>) {
         let lasting = flow(self.cx).journal.lasting_notes();
         if self.finishing.is_empty() && std::mem::replace(&mut self.flushed, lasting) < lasting {
-            // The next step gets any error of this write.
+            // Ignore a write error here. It is reported when the next step begins.
             self.flush = Some(Box::pin(store_notes(self.cx).map(drop)));
         }
         drop(self.flush.take_if(|flush| flush.poll_unpin(task).is_ready()));

@@ -14,7 +14,7 @@ use crate::handler::steps::running::refusal;
 use crate::handler::steps::state::flow;
 use crate::handler::{JobContext, JobError};
 
-/// A result without its type, so that the engine is compiled only once.
+/// A type-erased result. It keeps the engine non-generic, so that the engine is compiled only once.
 pub(super) type AnyResult = Result<Box<dyn Any>, JobError>;
 
 pub(super) fn erase<T: 'static>(result: Result<T, JobError>) -> AnyResult {
@@ -25,16 +25,17 @@ pub(super) fn restore<T: 'static>(result: AnyResult) -> Result<T, JobError> {
     Ok(*result?.downcast().expect("a result keeps its type"))
 }
 
-/// Determines what happens to a step that is dropped, or open when the flow continues.
+/// Determines what happens to an unfinished step if the handler drops it or calls `continue_with`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Has an effect, so it stays stored if it is dropped.
+    /// A step with a side effect. It stays stored if the handler drops it.
     Work,
     /// A sleep or a wait. It is withdrawn if it is dropped, or if the flow continues.
     Wait,
-    /// The wait of a call. It is withdrawn if it is dropped, but delays the next run like work.
+    /// The wait for the reply to a `call`. It is withdrawn if the handler drops it. Unlike other
+    /// waits, it must finish before the flow's next run begins.
     Reply,
-    /// Ends the run once no other step is left.
+    /// The request from `continue_with`. It ends the run once no other step is left.
     Continue,
 }
 
@@ -57,9 +58,10 @@ pub(super) struct Requests {
     pub(super) open: HashMap<Arc<str>, OpenStep>,
     /// The steps that the handler has requested in its current turn.
     pub(super) new: Vec<Request>,
-    /// The open steps that it has dropped in that turn.
+    /// The open steps that the handler has dropped in its current turn.
     pub(super) dropped: Vec<(Arc<str>, Role)>,
-    /// Whether the handler has fixed the arguments of the next run. No wait ends after that.
+    /// Whether the handler has called `continue_with`. From then on, the handler gets no result
+    /// from a sleep or a wait.
     pub(super) is_continuing: bool,
     /// The open steps that have a result, oldest result first.
     finished: Vec<Arc<str>>,
@@ -77,7 +79,8 @@ impl Requests {
         }
     }
 
-    /// Offers the oldest result whose step was polled since its last offer, and returns its waker.
+    /// Makes the oldest awaited result available to the handler, and returns its step's waker. A
+    /// result counts as awaited if its step was polled since the result was last offered.
     pub(super) fn offer_next(&mut self) -> Option<Waker> {
         let Self { open, finished, offered, .. } = self;
         finished.retain(|name| open.contains_key(name));
@@ -87,7 +90,8 @@ impl Requests {
 }
 
 tokio::task_local! {
-    /// Set only while the engine polls the handler, and therefore not in a step or another task.
+    /// The flow's requests. This is set only while the engine polls the handler, so it is absent
+    /// inside a step or a spawned task.
     pub(super) static REQUESTS: Rc<RefCell<Requests>>;
 }
 
@@ -100,7 +104,8 @@ struct DropGuard {
 impl Drop for DropGuard {
     fn drop(&mut self) {
         let step = self.requests.borrow_mut().open.remove(&self.name);
-        // The flow continues even if that future is dropped, because its waits have already ended.
+        // Dropping the future of `continue_with` does not cancel that request, because the flow's
+        // waits have already been withdrawn.
         if let Some(step) = step.filter(|it| it.role != Role::Continue) {
             self.requests.borrow_mut().dropped.push((self.name.clone(), step.role));
         }
@@ -151,7 +156,8 @@ pub(super) fn submit(cx: JobContext, request: Request) -> LocalBoxFuture<'static
     })
 }
 
-/// Keeps a [`refusal`] from the handler, which the engine drops after its current turn.
+/// Stays pending, so that the handler cannot catch the [`refusal`]. The engine drops the handler
+/// after its current turn. Outside the handler's own future, returns the error instead.
 pub(super) async fn halt<T>(refused: JobError) -> Result<T, JobError> {
     if REQUESTS.try_with(|_| ()).is_ok() { std::future::pending().await } else { Err(refused) }
 }

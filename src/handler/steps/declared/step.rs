@@ -37,7 +37,7 @@ pub struct Step<T>(AnyStep, PhantomData<fn() -> T>);
 struct AnyStep {
     name: Arc<str>,
     options: StepOptions,
-    /// Becomes `future` at the first poll.
+    /// The inputs from which the first poll builds `future`.
     plan: Option<(JobContext, StepKind, Box<dyn Work>)>,
     future: Option<LocalBoxFuture<'static, AnyResult>>,
 }

@@ -8,7 +8,8 @@ use crate::handler::steps::emit::Emitter;
 use crate::handler::steps::running::refusal;
 use crate::handler::{Data, JobContext, JobError};
 
-/// Describes one try of a [step](crate::flows::FlowContext::step), and offers what only a step may do.
+/// The context of one try of a [step](crate::flows::FlowContext::step). It provides the operations
+/// that are allowed only inside a step, such as emitting output.
 ///
 /// # Examples
 ///
@@ -81,8 +82,8 @@ impl StepContext {
         self.job.progress(done, total, note);
     }
 
-    /// Returns the context of the job's attempt, with its node, its fencing token and its
-    /// cancellation. Using that context's own steps halts the flow.
+    /// Returns the context of the job's attempt, which has the node, the fencing token and the
+    /// cancellation state. Starting a step through the returned context halts the flow.
     pub fn job(&self) -> &JobContext {
         &self.job
     }

@@ -66,7 +66,8 @@ impl Tasks {
         self.all.remove(name);
     }
 
-    /// Begins a round with the tasks that have been woken. A later wake notifies `owner`.
+    /// Begins a round of polling, which covers the tasks that have been woken so far. If a task is
+    /// woken later, `owner` is woken too.
     pub(super) fn begin_round(&mut self, owner: &Waker) {
         self.woken.owner.register(owner);
         self.round

@@ -21,7 +21,8 @@ use crate::handler::steps::running::{ActiveStep, look_up, refusal};
 use crate::handler::steps::state::{check, flow, now_ms, store_now, write};
 use crate::handler::{JobContext, JobError};
 
-/// The options of a declared flow's handler, in its attempt's extensions.
+/// The options of a declared flow's handler, which are the defaults for its steps. They are kept in
+/// the attempt's extensions.
 #[derive(Default)]
 pub(crate) struct StepDefaults(pub(crate) JobOptions);
 
@@ -109,7 +110,7 @@ impl<T: DeserializeOwned + 'static, F: AsyncFn(&Try<'_>) -> Result<T, JobError>>
     }
 }
 
-/// Returns the final result of a step.
+/// Replays a step, or tries it until it succeeds or fails permanently. Returns the final result.
 pub(super) async fn run(
     cx: &JobContext,
     name: &str,
@@ -151,7 +152,8 @@ async fn back_off(
     error: JobError,
 ) -> Result<Duration, JobError> {
     let (ActiveStep { cx, name, .. }, mut failure) = (step, error.failure());
-    // The error may stem from the fault or the cancellation, and is then no result of the step.
+    // If the flow has a fault or is cancelled, that may have caused the error. Let `admit` stop the
+    // step, so that the error is not recorded as the step's own failure.
     if flow(cx).journal.has_fault() || cx.is_cancelled() {
         step.admit().await?;
     }
