@@ -134,7 +134,7 @@ async fn attempt(
     let (mut stdin, stdout, stderr) = group.take_pipes().expect("they are piped");
     let (mut result, mut complaint) = (Vec::new(), Vec::new());
     let write = async move {
-        // A command need not read its arguments.
+        // Ignore write errors, because a command may exit without reading its arguments.
         let _ =
             stdin.write_all((arguments.get().replace(['\n', '\r'], " ") + "\n").as_bytes()).await;
     };
@@ -149,7 +149,8 @@ async fn attempt(
             let error = format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}");
             Err(JobError::retry(with_stderr(error, &complaint)))
         }
-        // A script may answer SIGTERM with status 0 although its work is unfinished.
+        // Run the job again whatever the exit status, because a script may exit with 0 on SIGTERM
+        // although its work is unfinished.
         CommandEnd::Drained => Err(commands::node_error(
             Duration::ZERO,
             with_stderr(format!("{COMMAND_STOPPED}because its node shut down"), &complaint),

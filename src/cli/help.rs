@@ -30,7 +30,7 @@ pub(crate) fn grouped() -> Command {
     for (task, names) in GROUPS {
         list.push_str(&format!("{task}:\n"));
         for name in names {
-            // Clap adds the command `help` only when it parses.
+            // `help` needs a fallback text, because clap adds that subcommand only during parsing.
             let about = cli.find_subcommand(name).and_then(Command::get_about);
             let about =
                 about.map_or_else(|| "Print the help of a command".into(), ToString::to_string);

@@ -1,4 +1,5 @@
-//! Points to the right command when a command was given the wrong kind of thing.
+//! Suggests the right command if an argument belongs to another one, such as a job id in place of a
+//! queue name.
 //!
 //! These are only hints. No command acts on a guess about what its user meant.
 
@@ -55,8 +56,8 @@ pub(crate) fn for_job(id: JobId) -> String {
     )
 }
 
-/// Appends a line to `message` for each kind of thing that the store knows by `name`. Call this
-/// after a command has not found the kind of thing that it takes.
+/// Appends a tip to `message` for each object in the store that is called `name`, such as a job.
+/// Call this after a command has failed to find its own target under that name.
 pub(crate) async fn explain(admin: Admin<'_>, name: &str, message: String) -> String {
     // A failed lookup must not replace the command's own message.
     let meanings = meanings(admin, name).await.unwrap_or_default();

@@ -56,7 +56,7 @@ pub(crate) fn regular_files(
             folders.pop();
             continue;
         };
-        // In a worktree `.git` is a file.
+        // Skip `.git` whatever its type, because it is a file in a Git worktree.
         if name == ".git" {
             continue;
         }

@@ -538,7 +538,8 @@ impl DemoRun {
         for node in self.up() {
             self.send_batches(node);
         }
-        // A kill at 0% is due before any job has finished.
+        // Check for a due kill on the timer too, because `--kill` at 0% must not wait for a job to
+        // finish.
         if self.unanswered.is_empty() {
             self.kill_when_due()?;
         }

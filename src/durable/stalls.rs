@@ -41,7 +41,8 @@ impl WatchedCall {
 /// A handle to the task that checks the calls. The task ends when the handle is dropped.
 pub(crate) struct StallWatch {
     store: StoreHandle,
-    /// Has one entry per call since the last check, so the limit on waiting callers bounds it.
+    /// Sends new calls to the task. The channel needs no bound of its own, because each check
+    /// empties it and the number of waiting callers is limited.
     calls: mpsc::UnboundedSender<WatchedCall>,
 }
 

@@ -78,7 +78,7 @@ fn outside_actors() -> Result<(), OutcomeError> {
 struct Tail {
     job: JobId,
     poller: OutputPoller,
-    /// `None` once the outcome is known.
+    /// Receives the results of polling the store. `None` once the job's outcome is known.
     polls: Option<PollReceiver>,
     announcements: Option<FeedReader>,
     seen: TailState,

@@ -1,7 +1,7 @@
 //! The metrics of the web middleware's tenants, which are read from a [`Ledger`].
 //!
-//! A server can have thousands of tenants, and the one that floods it is rarely among the first that
-//! it saw. So labels go to the ledger's busiest tenants, unlike those of a node's metrics.
+//! Labels go to the ledger's busiest tenants, whereas a node's metrics label the first tenants
+//! seen. A server can have thousands of tenants, and one that floods it is rarely among the first.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,9 +19,11 @@ use prometheus_client::registry::Registry;
 use super::scrape::MetricValue::{Counter, Spent};
 use super::scrape::{MetricValue, split_unit};
 
-/// The thread time after which a tenant gets a label. Quiet tenants constantly replace each other in
-/// a full ledger, and must not create series. This is also the delay at which the alert fires, so no
-/// tenant in `other` has waited that long for its own work.
+/// The thread time that a tenant must use before it gets its own label. Quiet tenants constantly
+/// evict each other from a full ledger, and would otherwise each create a series.
+///
+/// The value equals the threshold of the delay alert, so a tenant counted under `other` cannot
+/// trigger that alert by waiting for its own work.
 const LABELLED_AFTER: Duration = Duration::from_millis(100);
 
 /// Adds the usage of a web server's tenants to `registry`, as the metrics `meshwork_web_tenant_*`.
@@ -97,8 +99,9 @@ impl Totals {
     }
 }
 
-/// The previous scrape. Tenants move in and out of `other`, so its counters are accumulated from
-/// increases. A plain sum would jump by the whole past of each tenant that moves.
+/// The totals at the previous scrape. The counters of the `other` series grow by the increase since
+/// then. If they were a sum over tenants, they would jump whenever a tenant moved into or out of
+/// `other`.
 #[derive(Default)]
 struct PreviousScrape {
     rows: Rows,

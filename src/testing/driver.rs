@@ -55,7 +55,8 @@ impl TestDriver {
     /// Makes SQLite import its inbox. Returns `false` if PostgreSQL has deferred work that could make
     /// a job due. Each claim does a part of that work.
     pub(super) async fn is_settled(&self) -> bool {
-        // The node itself has no slots, so only deferred work can be reported as due for it.
+        // The node has no slots, so no job is ever due for it. A `due_in` of zero therefore means
+        // that the store has deferred work.
         let next = NextDue { node: self.mesh.id().clone(), is_thorough: true };
         !self.is_on_database || self.ask(next).await.due_in != Some(Duration::ZERO)
     }

@@ -92,7 +92,7 @@ pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     }
 
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    // The task cannot yield to renew its budget.
+    // Disable tokio's cooperative budget, because a blocked task cannot yield to renew it.
     let mut future = pin!(tokio::task::coop::unconstrained(future));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {

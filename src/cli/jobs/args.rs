@@ -195,7 +195,7 @@ fn parse_wait(text: &str) -> Result<String, &'static str> {
     WaitFilter::parse(text).map(|_| text.into())
 }
 
-/// Whose jobs.
+/// The flags that filter jobs, which several commands share.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct OfArgs {
     /// Only jobs of this handler

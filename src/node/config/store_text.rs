@@ -66,12 +66,12 @@ impl Store {
         Self::parse_leniently(text)
     }
 
-    /// Returns `true` if a driver would read `text` as a URL, which needs no slashes.
+    /// Returns `true` if a SQLite driver would read `text` as a URL, such as `sqlite:app.db`.
     pub(crate) fn is_sqlite_url(text: &str) -> bool {
         matches!(text.split_once(':'), Some(("sqlite" | "sqlite3" | "file", _)))
     }
 
-    /// Takes a SQLite URL without slashes as a file name.
+    /// Parses a store's path or URL, but treats text such as `sqlite:app.db` as a file name.
     fn parse_leniently(text: &str) -> Result<Self, ParseStoreError> {
         #[cfg(feature = "postgres-no-provider")]
         if is_connection_string(text) {

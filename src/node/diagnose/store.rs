@@ -100,7 +100,8 @@ async fn read(
     known.ok()?
 }
 
-/// Warns of short retention periods that neither a live node nor the examined one declares.
+/// Warns of short retention periods that are still stored, although neither a live node nor
+/// `config` declares them.
 async fn retention(config: &Config, store: &StoreHandle) -> Vec<Finding> {
     let mut rules = match Admin::new(store, None).leftover_retention().await {
         Ok(rules) => rules,
@@ -220,7 +221,7 @@ async fn open_postgres(
         Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        // The current schema serves nodes of version 4, but no older ones.
+        // Nodes built for schema version 4 keep working after the upgrade. Older nodes do not.
         Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 4),
         Err(error) => return Err(error.to_string()),
     });

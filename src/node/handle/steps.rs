@@ -49,10 +49,11 @@ impl Mesh {
     /// refers to the flow that received the signal. If that flow is not `job`, the ticket
     /// [is a duplicate](Ticket::is_duplicate).
     ///
-    /// If that flow succeeds without having read the signal, `job` starts after all, under a new
-    /// id, and gets the signal. One such *successor* gets all these signals in their order, and is
-    /// the job of the oldest. They stay undelivered if the flow has received no signal at all, dies
-    /// or is cancelled.
+    /// If that flow succeeds without having read the signal, `job` starts under a new id as the
+    /// flow's *successor*, and gets the signal. If several such signals are unread, only the job
+    /// sent with the oldest one starts, and it gets them all in order. No successor starts if the
+    /// flow dies, is cancelled, or has received no signal at all. The signals then stay
+    /// undelivered.
     ///
     /// `signal` must be [addressed](SendSignal::to_unique) to the job's type and unique key. Its tenant
     /// defaults to the job's.

@@ -83,8 +83,8 @@ pub(crate) async fn serve<S: Future, F: Future>(
     Ok((served, report.into_result()?))
 }
 
-/// Guesses whether the server, an opaque future, is actix-web. A false positive only delays its
-/// stop.
+/// Guesses whether the server, an opaque future, is an actix-web server. A false positive only
+/// delays stopping the server.
 fn may_be_actix_web<S, F>() -> bool {
     actix_rt::System::is_registered() || type_name::<(S, F)>().contains("actix_server::")
 }

@@ -159,7 +159,8 @@ pub(crate) async fn open(
                 );
             }
             let (path, mut options) = (path.clone(), options.clone());
-            // A longer wait for other writers could make the lease expire.
+            // Cap the wait for SQLite's write lock, so that the lease cannot expire during one
+            // wait.
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
             let open = if *shared_file { SqliteStore::open_shared } else { SqliteStore::open };
             let opened = actix_rt::task::spawn_blocking(move || open(path, &options));

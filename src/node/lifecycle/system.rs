@@ -26,7 +26,7 @@ pub(crate) async fn system_thread() -> Option<ThreadId> {
     let system = System::try_current()?;
     let (sender, thread) = tokio::sync::oneshot::channel();
     system.arbiter().spawn_fn(move || {
-        // The receiver waits below, unless its future was dropped.
+        // Sending fails only if the caller has stopped waiting.
         let _ = sender.send(std::thread::current().id());
     });
     thread.await.ok()

@@ -81,7 +81,7 @@ struct Refresher {
     changes: u64,
     /// The version of the shared row that was read last.
     version: i64,
-    /// When `facts.now_ms` was last correct.
+    /// When `facts.now_ms` was last updated.
     clock_read: Option<Instant>,
     nodes_read: Option<Instant>,
     read_error: Option<String>,

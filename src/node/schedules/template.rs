@@ -64,7 +64,7 @@ pub(super) fn options(json: &str) -> EnqueueOptions {
 
 fn read(json: &str) -> Result<JobJson, String> {
     JobJson::parse(json.as_bytes()).map_err(|error| {
-        // The user wrote flags or TOML, so a position in the JSON would mislead.
+        // Remove the JSON column from the error, because the user wrote flags or TOML.
         let text = error.to_string();
         text.rsplit_once(", at column ").map_or(text.as_str(), |(reason, _)| reason).to_owned()
     })

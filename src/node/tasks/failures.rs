@@ -1,7 +1,7 @@
-//! Completes the node's log of dead jobs and halted flows.
+//! The background task of the node's log of dead jobs and halted flows.
 //!
-//! This task writes the summaries of floods. It also logs the jobs that died when a lease ended,
-//! whose handlers and errors only the store knows.
+//! The task logs a summary when there are too many failures to log individually. It also logs the
+//! jobs that died because a lease ended, after reading their handlers and errors from the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use tokio::sync::Mutex;
 const JOBS_PER_READ: usize = 100;
 /// The delay after a failed read.
 const READ_BACKOFF: Duration = Duration::from_secs(1);
-/// How long a stopping node waits for each of this module's two reads.
+/// The timeout for the store reads in `watch_retirement` and `finish`, which delay a node's stop.
 const STOP_READ_LIMIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct FailureReporter {
     store: StoreHandle,
     metrics: Arc<Metrics>,
-    /// Keeps the task and the node's stop from logging the same jobs.
+    /// Serializes `log_unread`, so that `run` and `finish` do not both log the same jobs.
     reading: Mutex<()>,
 }
 
@@ -50,8 +50,8 @@ impl FailureReporter {
         }
     }
 
-    /// Awaits `retire`, which ends the lease of `owner` once it is polled, and notes the aborted
-    /// jobs that may have died with that lease.
+    /// Awaits `retire`, which must not end the lease of `owner` before it is polled. Running jobs
+    /// on their last attempt may die with that lease, so they are queued for `log_unread` to check.
     pub(crate) async fn watch_retirement<T>(
         &self,
         owner: Owner,
@@ -81,8 +81,8 @@ impl FailureReporter {
         log.summarise();
     }
 
-    /// Reads the unread jobs, and logs the dead ones. If this fails or is dropped, the next call
-    /// continues with the remaining jobs.
+    /// Reads the jobs that may have died from the store, and logs those that have. If this fails or
+    /// is dropped, the next call continues with the remaining jobs.
     async fn log_unread(&self) -> StoreResult<()> {
         let (_reading, log) = (self.reading.lock().await, &self.metrics.failures);
         loop {

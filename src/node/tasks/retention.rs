@@ -115,8 +115,9 @@ fn report_disagreements(
     rules
 }
 
-/// Returns the rules that have outlived their settings, and logs those that are not yet `reported`.
-/// In a rolling deployment, a rule does so only after the new nodes have started.
+/// Returns the short retention rules that no live node declares anymore, and logs those that are
+/// not yet `reported`. A check at startup would miss them in a rolling deployment, because the old
+/// nodes are still running then.
 fn report_leftovers(policy: &Policy, reported: &[LeftoverRule]) -> Vec<LeftoverRule> {
     let rules = policy.leftovers();
     for rule in rules.iter().filter(|rule| !reported.contains(rule)) {

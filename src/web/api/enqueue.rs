@@ -77,7 +77,8 @@ async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), Ap
     for jobs in Vec::from_iter(after).chunks(PREREQUISITES_PAGE_MAX) {
         let known = look_up(jobs.to_vec()).await?;
         if let Some(unknown) = jobs.iter().find(|id| known.iter().all(|row| row.id != **id)) {
-            // A repeated request is a duplicate, even if the prerequisites have been pruned since.
+            // If the job is already stored, accept the request as a duplicate. Its prerequisites
+            // may have been pruned since the first request.
             if !look_up(vec![job.id]).await?.is_empty() {
                 break;
             }

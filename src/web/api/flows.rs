@@ -17,7 +17,7 @@ use super::{enqueue, new_job};
 use crate::web::audit;
 use crate::web::error::ApiError;
 
-/// Divides a body into the signal and the job that it may start.
+/// Splits a request body into the signal and the optional job in its `start` field.
 fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {
     let mut fields: BTreeMap<String, Option<&RawValue>> = serde_json::from_slice(body)?;
     match fields.remove("start") {

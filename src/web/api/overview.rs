@@ -9,7 +9,8 @@ use crate::node::Mesh;
 use crate::web::user::Principal;
 
 pub(super) async fn session(ApiRequest { page, caller, request, .. }: ApiRequest) -> ApiResult {
-    // A local client may view without a token, so its token has not been checked yet.
+    // Check a local client's token now to find its role. Authentication skipped that check, because
+    // local clients may view without a token.
     let caller = match caller {
         Principal::Local => page.access.check_token(&request).unwrap_or(Principal::Local),
         caller => caller,

@@ -47,7 +47,7 @@ impl ServerEvent {
         id: Option<&str>,
         data: &Redacted<impl Serialize>,
     ) -> Self {
-        // Stored JSON can contain line breaks between its values, which would end the `data` line.
+        // Remove any line breaks in stored JSON, because they would end the event's `data` line.
         let data =
             serde_json::to_string(data).expect("all keys are strings").replace(['\n', '\r'], " ");
         let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();

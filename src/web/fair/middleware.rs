@@ -148,7 +148,7 @@ where
             service.call(request).await.map(ServiceResponse::map_into_boxed_body)
         };
         Box::pin(async move {
-            // The connection owns this future, so a strong reference would be a cycle.
+            // Hold the connection weakly to avoid a reference cycle, because it owns this future.
             let connection = MovableTask::current()
                 .filter(|task| task.kind == TaskKind::Connection)
                 .map(|task| Rc::downgrade(&task));

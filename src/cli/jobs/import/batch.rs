@@ -9,8 +9,8 @@ use super::record::RecordLocation;
 const BATCH_JOBS_MAX: usize = 1_000;
 /// The size of the JSON text at which a batch is full.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The number of invalid records after which an import stops, because the input is probably not a list
-/// of jobs.
+/// The maximum number of invalid records that an import skips. One more stops the import, because
+/// the input is probably not a list of jobs.
 pub(super) const INVALID_MAX: u64 = 100;
 
 /// A job with the record that it was made from.

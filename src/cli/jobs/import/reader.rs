@@ -96,7 +96,8 @@ impl ImportReader {
                 self.add(record, &mut batch);
             }
             batch.end = objects.end();
-            // The batch is sent before any read that can block or fail.
+            // Send the batch early if no complete line is buffered, because the next read could
+            // block or fail.
             let (sample, text) = input.get_ref();
             let unread = &sample.get_ref()[sample.position() as usize..];
             if batch.is_full() || !(unread.contains(&b'\n') || text.has_line()) {

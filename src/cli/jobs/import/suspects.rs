@@ -62,7 +62,7 @@ fn amount(value: &str) -> Option<f64> {
     format!("{}.{}", digits(whole), digits(fraction)).parse().ok()
 }
 
-/// Statistics of one column, over the rows between the first and the latest.
+/// Statistics of one column, excluding the first row and the most recent row.
 #[derive(Clone, Copy, Default)]
 struct Column {
     numbers: u64,
