@@ -84,7 +84,8 @@ fn rust_examples_on_every_page_are_compiled() {
     }
 }
 
-/// rustdoc and mdbook hide such lines, but a plain Markdown viewer shows them with their marks.
+/// rustdoc and mdbook hide the lines of an example that start with `# `, but a plain Markdown
+/// viewer shows them.
 #[test]
 fn no_example_on_a_page_has_hidden_lines() {
     for (path, text) in texts(&["md"]) {

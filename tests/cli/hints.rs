@@ -1,4 +1,5 @@
-//! Tests that a command that was given the wrong kind of thing points to the right command.
+//! Tests that the binary suggests the right command if an argument names the wrong kind of object,
+//! such as a job instead of a queue.
 
 use meshwork_test_support::cli::shell_dir::ShellDir;
 
@@ -33,7 +34,7 @@ fn name_of_another_kind_of_thing_leads_to_the_commands_for_that_kind() {
         assert!(!shell.run(status, &format!("meshwork {command}")).contains("tip:"), "{command}");
     }
 
-    // A queue may be named after a job.
+    // A job id is accepted if a queue really has that name.
     shell.run(0, &format!("meshwork enqueue welcome --queue {id}"));
     shell.assert_prints(0, &format!("meshwork pause {id}"), "is paused");
 }

@@ -53,7 +53,8 @@ async fn check(migrate: impl AsyncFn(&str, &str) -> Applied) {
         let (url, script) =
             (server.tcp_url(&database), migration_sql_in_transaction("meshwork", from));
 
-        // A later failure undoes the script, so the script has not ended the tool's transaction.
+        // Check that the script does not commit the tool's transaction: a failure after the script
+        // must roll all of it back.
         let before = server.ask(&database, OBJECTS);
         let error = migrate(&url, &format!("{script} SELECT 1 / 0;")).await.unwrap_err();
         assert!(error.to_string().contains("division by zero"), "from {from}: {error}");

@@ -84,8 +84,9 @@ async fn connections_opened_in_the_app_runtime_stay_usable_after_the_server_stop
     stop_during_a_job(true).await;
 }
 
-/// Stops the service while a job uses pooled connections. If the job is awaited, the server stops
-/// first, and the connections only survive because of `AppRuntime::enter`.
+/// Stops the service while a job uses pooled connections. If `is_awaited` is set, the test awaits
+/// the job's outcome, and the server stops before the job finishes. The connections then survive
+/// only because they were opened under `AppRuntime::enter`.
 async fn stop_during_a_job(is_awaited: bool) {
     async fn hold(_: Double, pools: Data<Arc<Pools>>, cx: JobContext) -> Result<u64, JobError> {
         pools.use_across(cx.shutting_down()).await;
@@ -100,7 +101,7 @@ async fn stop_during_a_job(is_awaited: bool) {
     let mesh = Mesh::on(store).data(pools.clone()).job(hold).start().await.unwrap();
     let (runtime, shared) = (AppRuntime::current(), web::Data::from(pools.clone()));
     let server = HttpServer::new(move || {
-        // Entering the runtime of the worker changes nothing.
+        // Here, `current()` is the actix worker's own runtime, so `enter` has no effect with it.
         let runtime = if is_awaited { runtime.clone() } else { AppRuntime::current() };
         let app = App::new().app_data(shared.clone()).route("/", web::get().to(request));
         app.wrap_fn(move |request, next| runtime.enter(next.call(request)))

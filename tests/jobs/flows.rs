@@ -570,7 +570,8 @@ async fn signal_that_answers_a_wait_after_continue_with_is_left_to_the_next_run(
             if cx.run() == 4 {
                 return inbox.await;
             }
-            // This leaves a wait in flight, unless the store has answered them all already.
+            // Poll `inbox` once, so that one of its waits is in flight when the flow continues. It
+            // finishes here only if the store has already answered all its waits.
             if let Some(done) = futures_util::FutureExt::now_or_never(&mut inbox) {
                 return done;
             }
@@ -705,8 +706,9 @@ async fn error_for_invalid_continuation_arguments_keeps_its_redactable_wording()
     assert!(end.contains("cannot be read back from its own JSON: "), "{end}");
 }
 
-/// The root flow has the serial key `s`. Its grandchild registers a compensation with that key, and
-/// fails. The root then awaits a child with the serial key `other`.
+/// The root flow has the serial key `s`, and its grandchild registers a compensation with that key.
+/// This must be refused if the child, the grandchild or an earlier compensation has the serial key
+/// `other`, which the root's next child needs.
 #[actix::test]
 async fn compensation_is_refused_if_its_serial_key_could_cause_a_deadlock() {
     for other in ["nobody", "child", "grandchild", "compensation"] {

@@ -30,8 +30,8 @@ enum Event {
     Child,
 }
 
-/// The events that each of three branches awaits, with the hour at which each occurs. The second
-/// field is the hour whose event makes its branch fail.
+/// For each of three branches, the events that it awaits and the hour at which each occurs. The
+/// second field is an hour too: the branch that receives an event at that hour fails.
 #[derive(Clone, Debug)]
 struct Plan([Vec<(u32, Event)>; 3], u32);
 

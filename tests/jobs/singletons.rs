@@ -261,8 +261,8 @@ async fn calls_queued_at_a_drained_singleton_go_to_its_next_instance() {
     stuck.add("stuck");
     let [a, b] = pair(&stuck, node("b", &healthy)).await;
     let drain = async {
-        // The second of these calls arrives after the 20 echo calls, so those are queued before the
-        // drain.
+        // Make two round trips to the singleton's node. The second one arrives behind the 20 echo
+        // calls, which ensures that they are queued before the drain begins.
         for _ in 0..2 {
             let reply = b.call_singleton("feed", Echo(1_u8)).await;
             assert!(matches!(reply, Err(SingletonError::InvalidMessage(_))), "{reply:?}");

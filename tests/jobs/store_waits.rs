@@ -68,7 +68,8 @@ async fn starts_results_steps_and_output_are_counted() {
             .await;
         counters(&mesh, tenant).store_waits.count()
     };
-    // Each job has an insert and a result. Its start can be part of its insert or its claim.
+    // Each job counts two or three operations: its insert, its result, and its start unless that
+    // was stored as part of the insert or the claim.
     let backlog = operations("backlog", PLAIN, 50).await;
     assert!((101..=150).contains(&backlog), "{backlog}");
     let steps = operations("steps", Work { steps: 10, emits: false }, 1).await;

@@ -166,7 +166,8 @@ fn subprocesses() {
     assert_eq!(ends, [(0, PassOutcome::Interrupted), (0, PassOutcome::TimedOut)]);
 }
 
-/// The first pass ends right after the signal's delivery, as if Ctrl-C had ended its subprocess.
+/// Checks that a worker starts no further pass after a stop signal. The first pass ends right after
+/// the signal's delivery, as if Ctrl-C had ended its subprocess.
 fn ctrl_c() {
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
         let pool = Pool::new();

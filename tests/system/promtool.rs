@@ -123,7 +123,7 @@ async fn flood_on_a_web_server_raises_an_alert_naming_the_tenant() {
     handle.stop(false).await;
 }
 
-/// A lock on the database stands in for the slow commit of the first tenant's import.
+/// Locking the database simulates a slow commit of the tenant `import`.
 #[actix::test]
 async fn wait_for_the_store_raises_an_alert_unless_the_tenant_has_its_own_backlog() {
     for (jobs, alert) in [(1, Some(r#"{resource="store",tenant="import"}"#)), (200, None)] {

@@ -238,7 +238,7 @@ mod order {
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [2]);
     }
 
-    /// If the ring's head stayed behind the positions of all workers, it would appear to be ahead
+    /// The head must keep up with the workers. If it fell far behind, it would appear to be ahead
     /// of them once the lap numbers wrap around.
     #[test]
     fn ring_head_advances_once_a_pass_that_workers_skipped_is_cancelled() {
@@ -434,8 +434,8 @@ mod recovery {
         assert_eq!(scan(0..u32::MAX), None);
     }
 
-    /// A scan may already be past the first pass's slot when that pass is submitted. The worker
-    /// must still claim that pass before a later one.
+    /// A pass can be submitted in a slot that a scan has already checked, here slot 1. The worker
+    /// must still claim it before the newer pass in slot 3.
     #[test]
     fn scan_first_claims_the_passes_that_are_in_the_hint_rings() {
         let heap = heap(4, 8);

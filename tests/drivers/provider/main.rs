@@ -64,7 +64,7 @@ async fn node_uses_the_installed_provider() {
     assert_eq!(negotiated_ciphers().await, ["TLS_CHACHA20_POLY1305_SHA256"]);
 }
 
-/// A process can install only one provider.
+/// Runs the ignored test in a child process, because a process can install only one TLS provider.
 #[test]
 fn installed_provider_passes_in_its_own_process() {
     let mut tests = Command::new(std::env::current_exe().unwrap());

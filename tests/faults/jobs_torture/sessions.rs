@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const KEY: &str = "ada";
 const PAUSE: Duration = Duration::from_millis(20);
-/// How many messages the sender keeps ahead of the transcript.
+/// The sender pauses while this many of its messages are not yet in the transcript.
 const UNREAD_MAX: usize = 4;
 
 #[derive(Serialize, Deserialize)]
@@ -83,7 +83,7 @@ pub(crate) async fn talk(front: &Mesh, is_over: &AtomicBool, patience: Duration)
     sent
 }
 
-/// Describes the transcript, unless it has each message once and in order.
+/// Returns an error text if the transcript does not have each sent message once and in order.
 pub(crate) async fn find_wrong(front: &Mesh, sent: usize) -> Option<String> {
     let found = transcript(front).await;
     (found != Some((0..sent).collect())).then(|| format!("{found:?} of {sent} messages"))

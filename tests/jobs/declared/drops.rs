@@ -1,4 +1,5 @@
-//! The handler cannot cut a try short, and a dropped wait loses no signal.
+//! Tests handlers that drop a step or a wait. The step's running try must still finish, and the
+//! wait must lose no signal.
 
 use std::pin::pin;
 use std::time::Duration;

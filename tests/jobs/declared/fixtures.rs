@@ -28,8 +28,8 @@ pub(super) fn step(cx: &FlowContext, name: &'static str) -> Step<String> {
     flaky(cx, name, 0)
 }
 
-/// Returns a node whose steps have three attempts, an hour apart. Until the log has `fixed`, the
-/// note `panics` panics and the note `fails` fails.
+/// Returns a node whose steps have three attempts, an hour apart. A `Note` job with the text
+/// `panics` or `fails` does just that, until the test adds `fixed` to the log.
 pub(super) fn node(log: &Log, handler: impl Handler) -> MeshBuilder {
     let note = async |Note(text), log: Data<Log>| match (&*text, log.count("fixed")) {
         ("panics", 0) => panic!("a bug"),

@@ -1,4 +1,4 @@
-//! A mistake halts the flow, and cannot be caught.
+//! Tests that a programming mistake halts the flow, even if the handler ignores the error.
 
 use std::future::pending;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fixtures::*;
 
-/// Makes the mistake that has this text in its error, and ignores the result.
+/// Makes the programming mistake whose error message contains `mistake`, and ignores the error.
 async fn make(mistake: &str, cx: &FlowContext, job: &JobContext) {
     let inner = cx.clone();
     match mistake {

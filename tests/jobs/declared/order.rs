@@ -1,4 +1,5 @@
-//! Results that arrive while the handler awaits something else keep their order.
+//! Tests that a handler receives results in the order in which they arrived, even if it was
+//! awaiting something else at the time.
 
 use std::pin::pin;
 
@@ -14,7 +15,8 @@ async fn select_between_two_finished_steps_takes_the_earlier_result() {
             (pin!(cx.sleep("early", HOUR)), pin!(cx.sleep("late", 2 * HOUR)));
         for tick in 0..2 {
             tokio::select! {
-                // Without this, the wrong branch would be polled first in only half of the replays.
+                // Poll the later sleep first, so that every replay has the chance to choose
+                // wrongly.
                 biased;
                 _ = &mut late => return Ok("late".to_owned()),
                 _ = &mut early => return Ok("early".to_owned()),

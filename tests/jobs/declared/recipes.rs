@@ -43,9 +43,9 @@ types! {
     Job Order(u64) -> ();
 }
 
-/// Stands in for a request to another service, and returns how many such requests it has had. The
-/// first request for a flight finds the airline unavailable, and flight 13 is sold out. Room 21 is
-/// refused only after its flight is booked.
+/// Simulates a request to another service, and returns the number of requests so far with this
+/// `path` and `id`. The first request for each flight fails, and flight 13 is sold out. Room 21 is
+/// refused after a day, by which time its flight is booked.
 async fn post(step: &StepContext, path: &str, id: u64) -> Result<u64, JobError> {
     match (path, id, step.data::<Log>()?.add(&format!("{path} {id}"))) {
         ("/flights", _, 1) => Err(JobError::retry("status 503")),

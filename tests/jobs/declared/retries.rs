@@ -1,4 +1,4 @@
-//! A step retries itself, and the handler sees only its final result.
+//! Tests that a failed step is retried on its own, and that the handler sees only its final result.
 
 use std::time::Duration;
 

@@ -35,8 +35,8 @@ async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join(
         assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
         assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
         node.shutdown(Duration::ZERO).await;
-        // The live node's refusal of the handshake is not authenticated, so it proves nothing. The
-        // node id only counts as in use if /proc shows that the process which holds it is alive.
+        // Without the key, a node cannot confirm over the network that `n1` is running, because a
+        // refused handshake is not authenticated. It has to check /proc, so this part needs Linux.
         if cfg!(target_os = "linux") {
             let twin = cluster.joiner("n1", keys).start().await;
             assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
@@ -172,7 +172,8 @@ async fn replay_attack_on_restarted_node_revives_no_member() {
     let mut attacker = cluster.attacker(keyring(&[1]));
     let recorded = bodies(cluster.target().id()).into_iter();
     let recorded: Vec<_> = recorded.map(|it| attacker.datagram(it, &[member("zombie")])).collect();
-    // The second node keeps the link group alive, so the recorded datagrams still have the right one.
+    // Rejoin through the second node, so that the restarted node is in the same link group that the
+    // recorded datagrams name.
     let seed = cluster.nodes[1].gossip_addr().to_string();
     cluster.target().shutdown(Duration::ZERO).await;
     cluster.nodes[0] = cluster.builder("n0", &[1]).seed(seed).start().await.unwrap();

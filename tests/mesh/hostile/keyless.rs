@@ -49,8 +49,8 @@ async fn flood_from_one_address_is_rate_limited_before_it_is_decoded() {
     let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
     let good = flood.ping();
     eventually("it is over its rate", async || {
-        // Pace the flood here, because the growing backoff of `eventually` would bring it under the
-        // rate limit.
+        // Send in an inner loop, because the growing pauses of `eventually` would slow the flood to
+        // below the rate limit.
         for _ in 0..100 {
             (0..200).for_each(|_| drop(flood.udp.send(&good)));
             if cluster.sum(|it| it.datagrams_over_rate) > 0 {

@@ -32,7 +32,8 @@ async fn seed_on_another_copy_is_reported_and_not_joined() {
     let original = folder_in_memory();
     let a = node("a", original.path()).start().await.unwrap();
     let copy = copy_of(original.path());
-    // The copy has the token of `a`. Both databases get a node `b` with the same generation.
+    // Make the databases hard to tell apart: both contain the process token of `a`, and both get a
+    // node `b` with the same generation.
     let on_copy = node("b", copy.path()).seed(a.gossip_addr().to_string()).start().await.unwrap();
     let b =
         node("b", original.path()).seed(on_copy.gossip_addr().to_string()).start().await.unwrap();

@@ -81,7 +81,8 @@ async fn unresponsive_old_address_does_not_delay_startup() {
     let child = ChildNode::start(folder.path(), 1, 0);
     child.kill();
     let database = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
-    // Another test may have taken the child's own port by now.
+    // Listen on a new port and store it as the child's address, because another test may have taken
+    // the child's real port by now.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     assert_eq!(database.execute("UPDATE nodes SET gossip = ?", [address]).unwrap(), 1);

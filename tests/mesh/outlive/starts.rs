@@ -223,7 +223,8 @@ async fn killed_process_counts_as_crash_but_paused_one_does_not() {
         child.signal(Signal::CONT);
         child.await_line("begun ");
     }
-    // Two expiries make the job a suspect, and three more use up its crash budget.
+    // Each kill ends in a lease expiry. The first two make the job a crash suspect, and the next
+    // three use up its crash budget.
     for deaths in 1..=5 {
         child.kill();
         within(async {
@@ -259,8 +260,8 @@ async fn urgent_job_gets_the_next_free_slot_whichever_node_enqueued_it() {
             mesh.lookup(vec![urgent.id()]).await.unwrap()[0].state != JobState::Queued
         })
         .await;
-        // The store replies to this write after it replies to the claim, so the urgent job is then
-        // in the deque.
+        // Cancel an unrelated job, only to wait until the urgent job is in the deque. The store
+        // replies to the cancellation after it has replied to the claim.
         assert_eq!(mesh.cancel_all(vec![tickets[499].id()]).await.unwrap().len(), 1);
         gate.open.add_permits(1);
         gate.until_begun(3).await;

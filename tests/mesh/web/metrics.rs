@@ -42,7 +42,8 @@ fn web_scraper(ledger: Arc<Mutex<Ledger<u32>>>) -> impl Fn() -> String {
 fn only_busy_web_tenants_get_labels_and_no_usage_moves_into_or_out_of_other() {
     let ledger: Arc<Mutex<Ledger<u32>>> = Arc::default();
     let scrape = web_scraper(ledger.clone());
-    // Polls each tenant once. Returns the number of labels, and the polls of `other`.
+    // Records one poll of `ms` for each tenant. Returns the number of tenant labels, and the poll
+    // count under the catch-all label `other`.
     let poll = |tenants: std::ops::Range<u32>, ms| {
         let usage = Usage { polls: 1, busy: Duration::from_millis(ms), ..Usage::default() };
         tenants.for_each(|tenant| ledger.lock().unwrap().add(&tenant, &usage));

@@ -40,7 +40,8 @@ async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
 async fn each_route_admits_only_its_permitted_roles() {
     let shop = Shop::start(None, |it| it.read_token(READ_TOKEN).unwrap().or_login(login)).await;
     let browser = shop.anonymous.with(SAME_ORIGIN);
-    // Each case has the expected error status for a read and for a change.
+    // Each case ends with the expected error status of a read and of a write. `None` means that the
+    // request is allowed.
     for (who, api, refusals) in [
         ("nobody", browser.clone(), [Some(401), Some(401)]),
         ("a customer", browser.with("Cookie: account=eve"), [Some(403), Some(403)]),

@@ -231,8 +231,8 @@ async fn disconnected_clients_stop_counting_against_the_waiter_limit() {
     let (node, api) = start(folder.path(), NODE).await;
     let job = api.enqueue(json!({ "handler": "later" })).await;
     let wait = format!("GET /jobs/{job}/outcome?wait_s=60");
-    // If a request does not wait for an outcome, the server reads from its connection only for a
-    // limited time. The 4 s pause is longer than that.
+    // The server must notice a disconnect even after 4 s. By then, it would have stopped reading
+    // from the connection of a request that does not wait for an outcome.
     for (request, body, pause_s) in
         [(&*wait, "", 4), ("POST /jobs?wait_s=60", r#"{"handler":"later"}"#, 0)]
     {

@@ -143,7 +143,7 @@ async fn closing_the_dashboard_completes_waiting_requests() {
         shop.dashboard.close();
     };
     let started = shop.api.run(json!({ "handler": "echo", "delay": "30s" }));
-    // If closing the dashboard did not end the request, the job would have finished before the
-    // request timed out.
+    // The status `scheduled` proves that closing the dashboard ended the request. Otherwise the
+    // request would have waited until the job had finished.
     assert_eq!(tokio::join!(started, close).0["status"], "scheduled");
 }

@@ -167,7 +167,8 @@ async fn jobs_of_a_node_without_the_handler_get_its_defaults_before_and_after_it
         let worker = Mesh::on(db.store()).seed(web.gossip_addr().to_string());
         let worker = with_handlers(worker, &seen).start().await.unwrap();
         assert_inherited(&seen, STORED.len() + 1).await;
-        // The first job of the signal has to release its unique key.
+        // Wait until the job that the signal started has released its unique key, so that the next
+        // signal starts a new job.
         worker.idle().await;
         produce_stored(&web, &db).await;
         produce(Way::Call, &web, &db).await;
@@ -183,11 +184,11 @@ async fn is_reported_before_the_first_poll(way: Way, db: Database) -> bool {
         _ => with_types(producer(&db)),
     };
     let mesh = node.start().await.unwrap();
-    // The queries that follow the start must not be the ones that find the job.
+    // Wait for the node's startup queries to finish, so that they cannot find the job.
     tokio::time::sleep(Duration::from_secs(2)).await;
     produce(way, &mesh, &db).await;
     let reported = eventually("it is reported", async || mesh.metrics().handlers_unserved == 1);
-    // The poll comes 30 s after the last query.
+    // Give up before the next poll, which comes 30 s after the node's last query.
     let is_reported = tokio::time::timeout(Duration::from_secs(25), reported).await.is_ok();
     mesh.shutdown(Duration::ZERO).await;
     is_reported

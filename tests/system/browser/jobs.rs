@@ -61,7 +61,8 @@ async fn job_view_survives_a_reload_and_back_navigation() {
     tab.until("$('#filter [name=error]')?.value == '0% #1 A+b?'").await;
     tab.lists(1).await;
 
-    // A misspelled filter must not offer to change more jobs than were meant.
+    // A misspelled filter must show an error and no bulk actions, which could otherwise change more
+    // jobs than the user intended.
     assert_eq!(tab.errors(), [""; 0]);
     tab.go("jobs?status=dead&tennant=acme").await;
     tab.shows("#listed [role=alert]", "tennant").await;

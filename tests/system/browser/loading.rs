@@ -12,7 +12,7 @@ use super::tab::Tab;
 async fn page_reloads_once_for_a_missing_file_and_then_shows_an_error() {
     let mesh = node("a").start().await.unwrap();
     let dashboard = Dashboard::new(&mesh, Access::local()).unwrap();
-    // Each entry fails one request for that path.
+    // The paths whose next request fails. Each failure removes one entry.
     let faults = Arc::new(Mutex::new(Vec::<&str>::new()));
     let app = {
         let faults = faults.clone();

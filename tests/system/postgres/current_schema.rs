@@ -7,8 +7,8 @@ use meshwork_test_support::stores::SERVER;
 
 use super::fixtures::{database, released_database};
 
-/// The file as a migration, so that its constants are expanded. A migration needs a row in which to
-/// record its version.
+/// `current.sql`, wrapped in a migration so that its constants are expanded. The `INSERT` adds the
+/// row in which a migration records the schema version.
 const CURRENT: &[Migration] = &[Migration::Scripts(&[
     include_str!("../../../actors/src/store/postgres/schema/current.sql"),
     "INSERT INTO meshwork.store (id, version, oldest) VALUES (1, 0, 1);",

@@ -166,7 +166,8 @@ async fn node_of_a_running_flow_is_notified_when_a_signal_arrives_or_children_fi
     let notice = |text: &str| Notice::Mail { job: id(1), source: MailSource(text.into()).digest() };
     assert_eq!(mail, ["signal s", "children b ö", "signal t"].map(notice));
 
-    // Other listeners cannot recognize a source, because its text differs between jobs and stores.
+    // The digest of a signal's name differs per job and per store, so other database sessions that
+    // listen to the notifications cannot recognize the name.
     let masked = |job| {
         let text = format!("meshwork.masked_digest('{}', 'signal t')", id(job));
         SERVER.ask(&database, &format!("SELECT split_part({text}, ' ', 2)"))

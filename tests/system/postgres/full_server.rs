@@ -155,7 +155,8 @@ async fn starting_nodes_wait_for_two_connections() {
         assert!(error.contains("a node needs two connections"), "{error}");
     }
 
-    // There is room for one node at a time, and only after a request would have timed out.
+    // Start two nodes. After 3 s, which is longer than a request's timeout, the role gets enough
+    // connections for one node at a time.
     let run = async || {
         let mesh = start(&role.url(), LIMIT).await.unwrap();
         let deposits = deposit(&mesh).await;

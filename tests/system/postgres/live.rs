@@ -103,8 +103,9 @@ async fn client_watches_an_actor_with_and_without_notifications() {
     }
 }
 
-/// Starts and stops replicas beside a node and, if its store is given, a client. Each replica
-/// publishes at once, and the first one does nothing else.
+/// Starts and stops two replicas in turn, while a node subscribes to a topic. If `of_client` is
+/// set, a client subscribes too. Each replica publishes as soon as it has started. The first then
+/// stops at once, and the second also receives a message.
 async fn deploy(store: Store, of_client: Option<Store>, is_linked: bool) {
     let node = |name: &str| {
         Mesh::builder(name).bind("127.0.0.1:0").store(store.clone()).status_socket(None)

@@ -31,7 +31,8 @@ pub fn datagram(bytes: &[u8]) {
     let Ok(datagram) = from_clear(MESH, bytes) else { return };
     let message = codec::encode(&datagram);
     assert!(message.len() <= bytes.len(), "the shortest way to say it was longer");
-    // A message of wire version 6 may leave no room for a link group.
+    // Skip a message that is too long to send in the current format. Wire version 6 allowed longer
+    // messages, because its datagrams had no link group.
     if message.len() <= DATAGRAM_BODY_BYTES_MAX {
         assert_eq!(from_clear(MESH, &to_clear(MESH, &message)).as_ref(), Ok(&datagram));
     }

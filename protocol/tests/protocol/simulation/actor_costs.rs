@@ -164,7 +164,7 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
                 world.run_for(ms(10));
             }
             world.run_for(ms(2_400));
-            // The limit allows 60 starts in this time.
+            // The limit allows 60 starts in this time. Jobs and messages must each get a share.
             let begun = |kind| {
                 world.wanted().filter(|(_, it)| it.order.kind == kind && it.begun.is_some()).count()
             };
@@ -178,7 +178,8 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 #[test]
 fn poison_message_causes_at_most_one_uncounted_crash() {
     for_seeds(40, |seed| {
-        // If the lease expires before the restart, the budget applies only after two such expiries.
+        // If the node stays down until its lease expires, the crash looks like a lease expiry. The
+        // first two expiries do not count against the message's crash budget.
         let downtime = ms(100 + seed % 4 * 1_500);
         let strikes = if downtime >= TERM { 2 } else { 0 };
         // The store cannot attribute a crash to a call that was not stored, or to a message that is

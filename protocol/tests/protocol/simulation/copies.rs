@@ -16,8 +16,8 @@ fn each_database_has_its_own_mesh(world: &World) -> bool {
     })
 }
 
-/// Every node is a seed of every other. Restarts reuse names, addresses and generations in
-/// different copies.
+/// Every node has all the others as seeds. After the restarts, different copies of the database
+/// contain the same node names, addresses and generations.
 #[test]
 fn nodes_that_restart_on_random_copies_form_one_mesh_per_copy() {
     const NODES: usize = 6;
@@ -96,7 +96,8 @@ fn groups_that_formed_apart_finish_merging_even_during_an_outage() {
         world.set_database_available(0, is_available);
         world.run_for(300 * PERIOD);
         assert!(each_database_has_its_own_mesh(&world));
-        // Without the store, a probe fails until the merge has reached both of its nodes.
+        // Allow suspicions during an outage, but no deaths. Without the store, a probe between the
+        // two groups fails until both its sender and its target have learned of the merge.
         assert_no(if is_available { Change::Suspected } else { Change::Died }, &world);
     });
 }

@@ -77,7 +77,8 @@ fn simulator_detects_stuck_jobs_if_the_claim_audit_is_sabotaged() {
     for scenario in [commits_in_doubt, undetected_loss] {
         let strands = |seed| {
             let run = catch_unwind(|| finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns))));
-            // The run panics if the liveness invariant notices the stranded job first.
+            // A panic also counts as detection: the liveness invariant may notice the stuck job
+            // before the run ends.
             let finished = run.unwrap_or_else(|panic| Err(*panic.downcast::<String>().unwrap()));
             finished.is_err_and(|job| job.contains("state: Running"))
         };

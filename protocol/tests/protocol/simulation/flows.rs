@@ -167,7 +167,7 @@ fn generated_flows_lose_no_signal_across_suspend_continue_halt_and_rewind() {
     assert!(seen.iter().all(|it| it.load(Ordering::Relaxed) > 0), "{seen:?}");
 }
 
-/// The simulator's invariants check that no flow keeps a signal that it should pass on.
+/// The simulator's invariants check that a flow passes its unread signals on to its successor.
 #[test]
 fn signals_reach_a_flow_or_its_successors_once_and_in_order() {
     let passed = AtomicU32::new(0);
@@ -202,7 +202,8 @@ fn signals_reach_a_flow_or_its_successors_once_and_in_order() {
         }
         settle_flows(&mut world);
 
-        // A repeat names the flow that has received the signal. A flow that dies ends the chain.
+        // Resend each signal, because the reply to a duplicate names the flow that received it. The
+        // last signals may have no receiver, because a dead flow gets no successor.
         let mut flows = Vec::new();
         for id in &sent {
             if let Posted::Stored(flow) = world.ask(&signal(id)) {

@@ -251,7 +251,8 @@ fn invariants_detect_store_that_loses_renewals() {
     world.submit(0, job);
     world.run_for(TERM);
     world.sabotage_store(Sabotage::LostRenewals);
-    // The job's node sees its renewals succeed, and no audit can show it that it was reaped.
+    // Cut the job's node off from the store, so that auditing its claims cannot reveal that its
+    // lease was reaped. The sabotage still acknowledges its renewals.
     let host = world.wanted().find_map(|(_, job)| job.begun_on).unwrap();
     world.set_store_reachable(host, false);
     world.run_for(6 * TERM);

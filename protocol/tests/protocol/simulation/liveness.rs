@@ -296,8 +296,8 @@ fn job_waiting_behind_a_long_job_is_stolen_even_if_earlier_jobs_were_short() {
         flood(&mut world, 20, &JobPlan { pinned: true, ..order(0) });
         world.run_for(SECOND);
         world.submit(0, JobPlan { pinned: true, ..order(60_000) });
-        // Submit more jobs than the node records as started in advance. The node would itself
-        // return the jobs started in advance to the store, so those jobs would need no steal.
+        // The node records the start of a few jobs before it has slots for them, and later releases
+        // those jobs by itself. Submit more than that, so that the last job has to be stolen.
         flood(&mut world, 6, &order(0));
         let wait = wait_of(&mut world, order(0));
         assert!(wait <= 2 * SECOND, "{wait:?}");

@@ -206,8 +206,8 @@ fn lagging_node_causes_no_false_deaths() {
     });
 }
 
-/// During the partition, the node suspects several members. In the normal probe order, those
-/// suspicions would time out before the node probes the members again.
+/// During the partition, the node suspects several members. Afterwards, it cannot wait to reach
+/// them in the normal probe order, because the suspicions would time out first.
 #[test]
 fn brief_partition_causes_no_later_false_deaths() {
     for_seeds(4, |seed| {
@@ -502,7 +502,8 @@ fn a_newcomer_with_the_name_of_its_own_seed_is_refused() {
     let newcomer = world.add("n0", &["10.0.0.1:7946"]);
     world.start(newcomer);
     world.run_for(secs(3));
-    // The newcomer's registration has replaced the seed's token, so the two do not link.
+    // By registering under the same name, the newcomer has overwritten the seed's process token in
+    // the store. The two nodes therefore cannot confirm that they share a database.
     assert_eq!(world.hosts()[newcomer].seeds_down, ["10.0.0.1:7946"]);
     assert_eq!(world.hosts()[newcomer].members().table().count(), 1);
     world.crash(newcomer);

@@ -109,7 +109,8 @@ fn nodes_notice_a_firewall_and_its_removal() {
             world.allow_false_deaths();
             world.network.firewall = Some(firewall);
             world.run_for(ms(30_000));
-            // Only the attempts to steal these jobs reveal that streams are blocked.
+            // Give the peers jobs to steal, because only a failed steal reveals that the firewall
+            // blocks streams.
             flood(&mut world, 6, 40_000);
             world.run_for(ms(30_000));
             assert!(world.unlinked(0).contains(&cause), "{firewall:?}: {:?}", world.unlinked(0));

@@ -35,7 +35,7 @@ pub fn list_and_drain(db: &str) {
     dir.assert_prints(0, &line("jobs --state succeeded"), "held");
     assert_eq!(dir.run(0, &line("nodes")), "no node is running\n");
 
-    // No peer is left that could end the lease of a killed node.
+    // Kill the only node. Its lease stays in the store, because there is no peer to reap it.
     let node = dir.node(&flags);
     dir.until(&format!("{} | grep 'a  *alive  *[0-9]*[.]'", line("nodes")));
     drop(node);

@@ -20,7 +20,7 @@ async fn enqueue(mesh: &Mesh, seeds: Range<u64>, tick: Duration) -> Vec<(u64, Jo
     flows
 }
 
-/// Sends the signals of this tick. A third of the flows get all theirs at the start.
+/// Sends the signals that are due at `tick`. A third of the flows get all their signals at tick 0.
 async fn send_signals(mesh: &Mesh, flows: &[(u64, JobId)], tick: u64) {
     for (seed, flow) in flows {
         for n in (0..SIGNALS).filter(|n| u64::from(*n) * (seed % 3) == tick) {

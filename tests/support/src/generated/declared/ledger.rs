@@ -16,10 +16,10 @@ pub(super) struct View {
 pub(super) struct Try {
     pub(super) step: String,
     pub(super) number: u32,
-    /// What the handler had seen when it asked for the step.
+    /// The results that the handler had seen when it requested the step.
     pub(super) basis: View,
     pub(super) crashes: usize,
-    /// Whether the try has succeeded, once it has returned or is bound to time out.
+    /// Whether the try succeeded. It is `None` until the try returns or is certain to time out.
     pub(super) is_success: Option<bool>,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Account {
     pub(super) calls: Vec<Label>,
     pub(super) undoable: BTreeSet<String>,
     pub(super) undone: BTreeSet<String>,
-    /// What the handler had seen when it returned.
+    /// The results that the handler had seen when it returned.
     pub(super) end: Option<View>,
     /// The number of crashes so far.
     pub(super) crashes: usize,

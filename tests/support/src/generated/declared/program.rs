@@ -35,12 +35,12 @@ pub(super) enum Op {
     Call,
     TryJoin(Ops, Ops),
     Select(Ops, Ops),
-    /// Selects the operations against a sleep.
+    /// Races the operations against a sleep with `select!`, and fails if the sleep wins.
     Timeout(Ops),
     /// Runs two branches at a time with `buffer_unordered`, until one fails.
     Unordered(Vec<Ops>),
-    /// Runs two branches at a time with `buffered`, and a step after each, which leaves the other
-    /// branch unpolled.
+    /// Runs two branches at a time with `buffered`, and runs a step after each branch finishes. The
+    /// other branch is not polled during that step.
     Buffered(Vec<Ops>),
     /// Catches an error, runs a step that stands for a refund, and returns the error.
     UndoByHand(Ops),

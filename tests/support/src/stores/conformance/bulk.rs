@@ -156,8 +156,8 @@ pub(super) async fn running_flows_early_in_bulk_ends_only_one_sleep_of_each_flow
     };
     add(&t, &a, [spec(0)]).await;
     sleep(&claims(&t, &a, &[0]).await[0], "long", 3 * HOUR_MS).await;
-    // These jobs fill the first batch, so that the second batch scans the due time of job 0's next,
-    // shorter sleep.
+    // These jobs fill the first batch of the bulk action. Job 0 then starts a shorter sleep, whose
+    // due time is in the range that the second batch scans.
     let others = BULK_STEP_MAX as u64;
     add(&t, &a, (1..=others).map(|n| delayed(n, 2 * HOUR_MS))).await;
     let scheduled = with_status(&[JobStatus::Scheduled]);

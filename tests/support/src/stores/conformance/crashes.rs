@@ -167,7 +167,8 @@ pub(super) async fn lease_expiries_make_a_job_a_suspect_and_then_dead(t: Subject
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let expire =
         |owner: &Owner| ask(&t.store, Reap { owner: owner.clone(), renewals: 0, ended: false });
-    // Each row has whether the process returns, and then the job's suspicion and crashes.
+    // Each row is one lease expiry: whether the same process registers again afterwards, whether
+    // the job is then a crash suspect, and the job's crash count.
     for (returns, is_suspect, crashes) in [
         (true, false, 0),
         (false, false, 0),
@@ -184,7 +185,7 @@ pub(super) async fn lease_expiries_make_a_job_a_suspect_and_then_dead(t: Subject
         } else {
             register_for(&t.store, "a", handlers()).await
         };
-        // A further registration has no strike to withdraw.
+        // Registering once more must not withdraw a strike (an expiry counted against the job).
         a = register_again(&t, a).await;
         t.clock.advance(Duration::from_secs(1));
         let job = claim_due(&t.store, &a, 1).await.remove(0);

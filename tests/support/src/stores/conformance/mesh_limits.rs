@@ -272,8 +272,8 @@ pub(super) async fn undoing_a_start_refunds_at_most_one_rate_limit_token(t: Subj
             let (claims, due_for) = (vec![job.claim()], Some(job.due_for));
             assert_eq!(ask(&t.store, Unstart { owner: a.clone(), claims, due_for }).await, Ok(1));
         }
-        // The refund left out the 10 s for which the job was held, but the token bucket has
-        // refilled during that time.
+        // A whole token is available again. The refund was reduced by the 10 s for which the job
+        // was held, but the token bucket refilled by the same amount during that time.
         assert_eq!(numbers(&run(&t, &a, 9).await), [base + 1], "{target}");
         store(&t, [job(base + 2)]).await;
         t.clock.advance(59 * SECOND);
@@ -514,8 +514,8 @@ pub(super) async fn queue_at_its_cap_does_not_block_other_queues_that_use_the_sa
     t: Subject,
 ) {
     let [a] = register(&t.store, ["a"]).await;
-    // Use up the lanes that queues get for themselves, so that PostgreSQL puts all further queues
-    // into a shared lane.
+    // PostgreSQL gives only the first few queues a lane of their own. Use those lanes up, so that
+    // the two queues below share one.
     store(&t, (0..9).map(|n| in_queue(n, &format!("q{n}")))).await;
     take(&t, &a).await;
     set_limit(&t, "k", Some(at_once(1))).await;

@@ -173,7 +173,8 @@ pub(super) async fn dependant_waits_for_a_prerequisite_that_is_reinserted_as_a_d
         after(2, &[(1, true)]),
         after(3, &[(1, false)]),
         spec(1),
-        // Listing the new job 5 twice does not make it older than job 4.
+        // Jobs 4 and 5 depend on each other, so both must fail. Repeating job 5 in the request must
+        // not make it count as a job that existed before job 4.
         after(4, &[(5, true)]),
         after(5, &[(4, true)]),
         spec(5),

@@ -88,7 +88,7 @@ pub(super) async fn continuing_restores_the_signals_of_unseen_waits_in_order(t: 
     let unseen = ["y", "open", "timed out", "never stored", "x"].map(Into::into).into();
     let request = Continue { claim: claim(1, 1), run: 1, arguments: "0".into(), unseen };
     for (name, payload) in [("x", "1"), ("y", "3"), ("z", "4")] {
-        // A repeat must not restore the signals of the next run's waits.
+        // Resending the request must not restore the signals that the new run has already received.
         assert_eq!(ask(&t.store, request.clone()).await, Ok(Continued::Done));
         run(&t, &a).await;
         let saved = poll(&t, claim(1, 2), name, &["signal a"], None).await;

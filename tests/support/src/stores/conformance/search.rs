@@ -456,7 +456,8 @@ pub(super) async fn job_that_moves_during_a_search_is_listed_once(t: Subject) {
     let mut pages = t.admin().pages(query.clone());
     let both = futures_util::future::join(t.admin().search(&query, None, 9), pages.next(9));
     let mut both = std::pin::pin!(futures_util::future::maybe_done(both));
-    // The first poll scans the dead jobs. The due jobs are scanned after the retry.
+    // Poll the searches once, so that they scan the dead jobs before job 1 is retried, and the due
+    // jobs afterwards.
     let _ = futures_util::future::poll_immediate(both.as_mut()).await;
     assert_eq!(t.admin().apply(BulkAction::Retry, vec![id(1)]).await, Ok(vec![id(1)]));
     both.as_mut().await;

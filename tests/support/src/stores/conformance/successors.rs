@@ -11,7 +11,7 @@ use super::fixtures::*;
 use super::flow_fixtures::*;
 use crate::stores::*;
 
-/// Sends signal `n`, which can start job `n`.
+/// Sends signal `n` to the holder of the unique key `k`, or starts job `n` if there is no holder.
 async fn offer(t: &Subject, n: u64) -> Posted {
     ask(&t.store, signal_or_start(n, unique(n, "k"))).await.unwrap()
 }
@@ -39,7 +39,8 @@ async fn undelivered(t: &Subject, job: JobId) -> Vec<String> {
 
 pub(super) async fn unread_signals_pass_along_a_chain_of_successors_in_order(t: Subject) {
     let a = begin(&t, [unique(1, "k"), spec(9)]).await;
-    // Only signal 2 is repeated with a job to start.
+    // Send three plain signals, which cannot start a successor. Signal 2 is then sent again with
+    // `signal_or_start`.
     for n in [1, 2, 8] {
         ask(&t.store, keyed(n)).await.unwrap();
     }

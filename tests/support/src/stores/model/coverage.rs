@@ -1,16 +1,16 @@
-//! Tracks which of the requests that write have had a visible effect.
+//! Tracks which write requests have had an effect that the comparison could observe.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The names of the requests whose effect no sequence has shown yet.
+/// The names of the write requests that have not yet had an observable effect in any sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unobserved(RefCell<BTreeSet<String>>);
 
 impl Unobserved {
-    /// Lists every request, except those that SQLite schedules as reads. The names come from the
-    /// source code, so a new request cannot be forgotten.
+    /// Lists all write requests, which are those that SQLite does not schedule as reads. The names
+    /// come from the source code, so a new request cannot be forgotten.
     pub(super) fn all_writes() -> Self {
         let mut writes = implementations(&crate::workspace().join("protocol/src/store"), "Request");
         let sqlite = crate::workspace().join("actors/src/store/sqlite");

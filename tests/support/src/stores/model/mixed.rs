@@ -1,4 +1,4 @@
-//! Generates sequences that mix each workload with all remaining requests that write.
+//! Generates sequences that mix each workload with the write requests that no workload sends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,12 +41,13 @@ pub(super) fn mixed_sequences() -> impl Strategy<Value = Vec<(Step, ClaimChoice)
         mix(chain_step().boxed(), JOBS),
         mix(debounce_step().boxed(), JOBS),
         mix(actor_step().boxed(), JOBS),
-        // Flows need all ids but the first two for their children.
+        // Use only the first two job ids, because flows need the others for their children.
         mix(family_step().boxed(), 2),
     ]
 }
 
-/// Returns a fixed sequence with the effects that need several particular steps in a row.
+/// Returns a fixed sequence for the effects that random sequences rarely produce, because they need
+/// several particular steps in a row.
 pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
     let (a, b, held) = (|| owner("a", 1), || owner("b", 1), claim(0, 1));
     let run = Step::Claim(ClaimDue { owner: a(), max: 1, start: 1, except: Arc::default() });
@@ -78,7 +79,8 @@ pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
         Step::PruneListed(ListEnded { state, age, from_ms: 0, max: 1 }),
         Step::Restart(node("c")),
         Step::Reap(Reap { owner: owner("c", 1), renewals: 0, ended: true }),
-        // A registration drops the defaults of departed nodes, so that nothing refers to `c`.
+        // `ForgetNodes` deletes `c` only if nothing refers to it. Restart `b` first, because a
+        // registration deletes the handler defaults of departed nodes.
         Step::Restart(node("b")),
         Step::Wait(DEPARTED_KEPT.as_millis() as u64),
         Step::ForgetNodes,

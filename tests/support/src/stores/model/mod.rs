@@ -70,7 +70,8 @@ pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Park
     });
 }
 
-/// The most sequences that [`check_writes`] searches for the effects that it has not seen.
+/// The maximum number of extra sequences that [`check_writes`] tries while some write request has
+/// had no observable effect.
 const SEARCHED_MAX: usize = 500;
 
 /// Like [`check`], but continues until every request that writes has had an effect that was read
@@ -89,8 +90,8 @@ pub fn check_writes(open: impl AsyncFn(CrashRule) -> Subject) {
     compare(rare_effects());
     for_each_case(&sequences, crate::sized(1, 60), &compare);
 
-    // A rehearsal in memory finds the sequences that have one of the remaining effects, so that
-    // the slower store runs only those.
+    // Try each further sequence on the memory store first. Run it on the slower store under test
+    // only if it covers a request that is still unobserved.
     let mut runner = TestRunner::default();
     for _ in (0..SEARCHED_MAX).take_while(|_| !unobserved.is_empty()) {
         let (steps, left) =

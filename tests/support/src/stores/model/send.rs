@@ -157,7 +157,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::Renew(m) => {
             let _renewal = both!(m);
-            // The next lease request waits for the maintenance that follows a renewal.
+            // List the leases, only to wait for the maintenance that follows a renewal.
             gives_nothing!(Leases)
         }
         Step::Reap(m) => gives_nothing!(m),
@@ -190,7 +190,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
             gives_nothing!(by)
         }
         Step::ClaimAndReport(m) => {
-            // The reported ranges are a sample, which is specific to each store.
+            // Compare only the jobs, because each store reports a different sample of the ranges.
             let jobs = pair.compare_by(ClaimAndReport(m.clone()), |claimed| claimed.jobs).await;
             given(jobs.iter().flatten().map(ClaimedJob::claim), &m.owner)
         }
@@ -223,7 +223,8 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         Step::ClaimCensus(m) => gives_nothing!(m),
         Step::WriteCensus(m) => gives_nothing!(m),
         Step::Identify(m) => {
-            // Each store has its own id, and only a rejection shows the stored name of the mesh.
+            // Ignore a successful response, because each store has its own id. A rejection proves
+            // that an earlier request stored the mesh's name, so it counts as an observed effect.
             if pair.compare_by(m, drop).await.is_err() {
                 unobserved.remove::<Identify>();
             }
@@ -240,7 +241,8 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
             vec![]
         }
         Step::SwapParcels(m) => {
-            // Only its delivery shows that a parcel was stored.
+            // Count the request as observed once a parcel is delivered, because no other read shows
+            // that a parcel was stored.
             if !both!(m).unwrap().is_empty() {
                 unobserved.remove::<SwapParcels>();
             }
@@ -254,7 +256,8 @@ fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     items
 }
 
-/// Builds the request of a [`Step::Progress`]. It also names the jobs that are only claimed.
+/// Builds the request of a [`Step::Progress`]. It also reports progress for jobs that are claimed
+/// but have not started.
 async fn progress_request(model: &Subject, done: u64) -> NoteProgress {
     let mut progress = Vec::new();
     for lease in ask(&model.store, Leases).await.unwrap() {

@@ -30,8 +30,8 @@ pub(super) enum Reads {
     Details,
 }
 
-/// Compares `subject` with a new model, and removes the requests that had an effect from
-/// `unobserved`.
+/// Runs `steps` on `subject` and on a new model, and compares the two. Each request that has an
+/// observable effect is removed from `unobserved`.
 pub(super) async fn run_sequence(
     subject: Subject,
     steps: Vec<(Step, ClaimChoice)>,
@@ -77,7 +77,8 @@ pub(super) async fn run_sequence(
                 claim_alike(&model, &subject, m).await
             }
             Step::Insert(mut m) if parking == Parking::Own => {
-                // Whether an insert may claim a job with a limit key depends on the parked jobs.
+                // Insert jobs with a limit key unclaimed. Whether an insert may claim them depends
+                // on which jobs are parked, and that differs between the stores.
                 for job in m.jobs.iter_mut().filter(|job| job.spec.terms.limit.is_some()) {
                     (job.claim, job.start) = (false, false);
                 }
@@ -133,7 +134,8 @@ pub(super) async fn run_sequence(
     }
 }
 
-/// Compares the details in which the model differs from `known`, and returns all of the model's.
+/// Reads and returns all details of the model. Each detail that has changed since `known` is also
+/// compared with the subject's.
 async fn compare_details(pair: Pair<'_>, known: &[String], when: &str) -> Vec<String> {
     let expected = details(pair.model).await;
     for (at, detail) in Detail::all().enumerate() {

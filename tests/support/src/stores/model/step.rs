@@ -65,7 +65,7 @@ pub(super) enum Step {
     LeaseOf(LeaseOf),
     Unserved(HandlersOf, Unserved),
     ClaimAndReport(ClaimDue),
-    /// Each running job reports this progress under its claim, and another under an outdated claim.
+    /// Each running job reports progress twice: under its current claim, and under an outdated one.
     Progress(u64),
     /// The node routes the jobs of all other nodes, and takes over up to this many of them.
     Route(NodeId, usize),
@@ -101,7 +101,7 @@ pub(super) enum ClaimChoice {
     Current,
     /// Uses the granted claims, but with an outdated token.
     Stale,
-    /// Like `Current`, but job 0 stands for the last of its successors that has been claimed.
+    /// Like `Current`, but a step for job 0 uses the claim of that job's latest claimed successor.
     Successor,
 }
 

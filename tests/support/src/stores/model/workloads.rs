@@ -301,7 +301,7 @@ pub(super) fn family_step() -> impl Strategy<Value = Step> {
 
 /// Generates steps in which the holder of a unique key receives signals and leaves some unread.
 pub(super) fn session_step() -> impl Strategy<Value = Step> {
-    // The claim of job 0 also stands for those of its successors.
+    // `ClaimChoice::Successor` replaces this claim with that of job 0's latest successor.
     let held = claim(0, 1);
     prop_oneof![
         3 => family_step().prop_filter("only signals start job 0", |step| !matches!(step, Step::Insert(_))),
