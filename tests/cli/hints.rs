@@ -4,7 +4,7 @@
 use meshwork_test_support::cli::shell_dir::ShellDir;
 
 #[test]
-fn name_of_another_kind_of_thing_leads_to_the_commands_for_that_kind() {
+fn command_given_the_wrong_kind_of_name_suggests_the_right_command() {
     let shell = ShellDir::new();
     let _node = shell.node("");
     let id = shell.run(0, "meshwork enqueue welcome --queue mail --unique user-7");

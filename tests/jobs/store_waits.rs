@@ -45,7 +45,7 @@ fn counters(mesh: &Mesh, tenant: &str) -> JobCounters {
 }
 
 #[actix::test]
-async fn jobs_of_a_batch_wait_at_the_same_time() {
+async fn batch_insert_counts_one_store_wait_per_job_but_its_pending_time_only_once() {
     let mesh = Mesh::builder("a").slots(0).job(work).start().await.unwrap();
     mesh.enqueue_all(["a", "a", "b", "a"].map(|it| Enqueue::new(&PLAIN).tenant(it))).await.unwrap();
     for (tenant, jobs) in [("a", 3_u32), ("b", 1)] {
@@ -91,7 +91,7 @@ async fn turns_of_actors_are_counted() {
 }
 
 #[test]
-fn counters_without_store_waits_can_be_read() {
+fn job_counters_deserialize_from_json_without_the_store_wait_fields() {
     let mut json = serde_json::to_value(JobCounters::default()).unwrap();
     json.as_object_mut().unwrap().retain(|name, _| !name.starts_with("store_"));
     assert_eq!(serde_json::from_value::<JobCounters>(json).unwrap(), JobCounters::default());

@@ -61,7 +61,7 @@ async fn job_error_keeps_its_kind_inside_an_anyhow_error() {
 }
 
 #[tokio::test]
-async fn text_of_a_job_error_has_no_kind() {
+async fn job_error_loses_its_kind_if_it_is_formatted_into_another_error() {
     for error in errors() {
         let back =
             returned_by_handler(|it| anyhow!("{it:?} {:#}", anyhow!(it.clone())), error).await;

@@ -37,7 +37,7 @@ fn lines<T: std::fmt::Debug>(
 }
 
 #[tokio::test]
-async fn stopping_server_finishes_its_streams_while_handlers_keep_theirs() {
+async fn stopping_the_server_ends_response_streams_but_not_the_subscriptions_of_jobs() {
     let heard = Arc::new(Mutex::new(None));
     let sink = heard.clone();
     let listen = move |_: Listen, cx: JobContext| {

@@ -61,7 +61,7 @@ fn worker_that_cron_starts_runs_jobs_and_missed_ticks_and_deletes_old_jobs() {
 }
 
 #[test]
-fn retention_of_a_withdrawn_release_is_reported_until_either_remedy_is_applied() {
+fn leftover_short_retention_causes_a_warning_until_a_suggested_command_is_run() {
     const WARNING: &str = "a short retention period still applies";
     for remedy in ["meshwork retention remove", "meshwork retention set"] {
         let shell = ShellDir::new();

@@ -50,7 +50,7 @@ async fn negotiated_ciphers() -> Vec<String> {
 
 #[tokio::test]
 #[allow(deprecated, reason = "many libraries call this builder")]
-async fn node_uses_the_only_provider_of_the_build() {
+async fn node_uses_the_only_tls_provider_that_is_compiled_in() {
     assert_eq!(negotiated_ciphers().await, ["TLS_AES_256_GCM_SHA384"]);
     // This would panic if meshwork had enabled a second provider.
     drop(rustls::ClientConfig::builder());
@@ -66,7 +66,7 @@ async fn node_uses_the_installed_provider() {
 
 /// Runs the ignored test in a child process, because a process can install only one TLS provider.
 #[test]
-fn installed_provider_passes_in_its_own_process() {
+fn installed_tls_provider_is_tested_in_a_child_process() {
     let mut tests = Command::new(std::env::current_exe().unwrap());
     assert!(tests.arg("--ignored").status().unwrap().success());
 }

@@ -21,7 +21,7 @@ async fn until(step: &StepContext, line: &str) {
 }
 
 #[actix::test]
-async fn running_try_is_stored_with_its_undo_when_a_sibling_fails_or_panics() {
+async fn running_step_finishes_and_is_undone_if_a_concurrent_step_fails_or_panics() {
     for panics in [false, true] {
         let (test, flow, log) = start(async move |cx: FlowContext, _| {
             let room = async |step: StepContext| {
@@ -51,7 +51,7 @@ async fn running_try_is_stored_with_its_undo_when_a_sibling_fails_or_panics() {
 }
 
 #[actix::test]
-async fn step_that_loses_a_select_in_its_backoff_is_never_tried_again() {
+async fn step_is_not_retried_if_a_select_drops_it_during_its_backoff() {
     let (test, flow, log) = start(async |cx: FlowContext, _| {
         let paid = tokio::select! {
             paid = flaky(&cx, "card", 1) => paid,
@@ -65,7 +65,7 @@ async fn step_that_loses_a_select_in_its_backoff_is_never_tried_again() {
 }
 
 #[actix::test]
-async fn signal_of_a_wait_that_the_handler_never_read_stays_first_in_line() {
+async fn signal_taken_by_an_abandoned_wait_goes_to_the_next_wait() {
     for continues in [false, true] {
         let (test, flow, _) = start(async move |cx: FlowContext, log: Log| {
             if log.count("continued") == 0 {
@@ -90,7 +90,7 @@ async fn signal_of_a_wait_that_the_handler_never_read_stays_first_in_line() {
 }
 
 #[actix::test]
-async fn next_run_waits_for_the_retries_and_calls_of_other_branches() {
+async fn flow_continues_only_after_other_branches_finish_their_retries_and_calls() {
     let (test, _, log) = start(async |cx: FlowContext, _| {
         let work = async {
             flaky(&cx, "ship", 1).await?;
@@ -110,7 +110,7 @@ async fn next_run_waits_for_the_retries_and_calls_of_other_branches() {
 }
 
 #[actix::test]
-async fn timer_around_a_step_halts_the_flow_after_the_try_is_stored() {
+async fn tokio_timeout_around_a_step_halts_the_flow_but_keeps_the_result_of_the_step() {
     let (test, flow, log) = start(async |cx: FlowContext, log: Log| {
         let card = cx.step("card", async |step| {
             until(&step, "timed out").await;

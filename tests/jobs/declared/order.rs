@@ -15,8 +15,7 @@ async fn select_between_two_finished_steps_takes_the_earlier_result() {
             (pin!(cx.sleep("early", HOUR)), pin!(cx.sleep("late", 2 * HOUR)));
         for tick in 0..2 {
             tokio::select! {
-                // Poll the later sleep first, so that every replay has the chance to choose
-                // wrongly.
+                // Poll the later sleep first, so that an ordering bug shows in every replay.
                 biased;
                 _ = &mut late => return Ok("late".to_owned()),
                 _ = &mut early => return Ok("early".to_owned()),
@@ -30,7 +29,7 @@ async fn select_between_two_finished_steps_takes_the_earlier_result() {
 }
 
 #[actix::test]
-async fn stream_that_was_not_polled_yields_its_results_in_their_order() {
+async fn stream_yields_results_in_completion_order_even_if_it_is_polled_late() {
     let (test, flow, _) = start(async |cx: FlowContext, _| {
         let cx = &cx;
         let sleep =

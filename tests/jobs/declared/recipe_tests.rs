@@ -71,7 +71,7 @@ async fn approval_reminds_once_and_then_rejects() {
 }
 
 #[actix::test]
-async fn polling_outlasts_the_attempts_but_not_its_patience() {
+async fn polling_uses_no_attempts_but_gives_up_at_its_time_limit() {
     let (test, log) = start().await;
     let export = begin(&test, Export(1)).await;
     for polls in 1..20 {
@@ -85,7 +85,7 @@ async fn polling_outlasts_the_attempts_but_not_its_patience() {
 }
 
 #[actix::test]
-async fn timer_moves_in_both_directions() {
+async fn signal_can_postpone_a_timer_or_bring_it_forward() {
     let (test, _) = start().await;
     let began = test.now();
     let trial = begin(&test, Trial(began + DAY)).await;

@@ -11,7 +11,7 @@ use meshwork_test_support::wait::eventually;
 use super::fixtures::*;
 
 #[actix::test]
-async fn operators_see_and_end_the_backoff_of_a_step() {
+async fn backoff_of_a_step_is_visible_to_operators_and_can_be_skipped() {
     let (test, flow, log) = start(async |cx: FlowContext, _| flaky(&cx, "ship", 2).await).await;
     let error = "the step `ship` failed (attempt 1 of 3): unavailable";
     assert_eq!(test.drain().await.retried, [error]);
@@ -92,7 +92,7 @@ async fn timeout_of_the_job_applies_to_each_try() {
 }
 
 #[actix::test]
-async fn retry_reopens_the_last_failures_with_new_attempts() {
+async fn manual_retry_gives_new_attempts_only_to_the_steps_that_failed_last() {
     let (test, flow, log) = start(async |cx: FlowContext, _| {
         flaky(&cx, "card", 1).max_attempts(1).await.unwrap_err();
         let (ship, mail) =
@@ -109,7 +109,7 @@ async fn retry_reopens_the_last_failures_with_new_attempts() {
 }
 
 #[actix::test]
-async fn only_a_rewind_reopens_a_failure_after_which_a_step_began() {
+async fn failed_step_needs_a_rewind_to_run_again_once_a_later_step_has_started() {
     let (test, flow, log) = start(async |cx: FlowContext, _| match flaky(&cx, "ship", 5).await {
         Err(error) => step(&cx, "refund").await.and(Err(error)),
         shipped => shipped,
@@ -139,7 +139,7 @@ async fn retry_reads_the_new_outcome_of_a_child_that_failed_or_panicked() {
 }
 
 #[actix::test]
-async fn try_replaces_the_output_of_the_previous_one() {
+async fn retried_step_replaces_the_output_of_its_previous_try() {
     let (test, flow, _) = start(async |cx: FlowContext, _| {
         cx.step("first", async |step| step.emit(&0).await).await?;
         cx.step("second", async |step| {

@@ -39,7 +39,7 @@ fn web_scraper(ledger: Arc<Mutex<Ledger<u32>>>) -> impl Fn() -> String {
 }
 
 #[test]
-fn only_busy_web_tenants_get_labels_and_no_usage_moves_into_or_out_of_other() {
+fn only_busy_web_tenants_get_labels_and_relabelling_leaves_the_catch_all_series_unchanged() {
     let ledger: Arc<Mutex<Ledger<u32>>> = Arc::default();
     let scrape = web_scraper(ledger.clone());
     // Records one poll of `ms` for each tenant. Returns the number of tenant labels, and the poll

@@ -147,7 +147,7 @@ async fn assert_inherited(seen: &Seen, ways: usize) {
 }
 
 #[actix::test]
-async fn jobs_of_a_node_with_the_handler_get_its_defaults() {
+async fn jobs_get_handler_defaults_if_the_enqueuing_node_has_the_handler() {
     for db in Database::both().await {
         let seen = Seen::default();
         let mesh = with_schedule(with_handlers(producer(&db), &seen)).start().await.unwrap();
@@ -159,7 +159,7 @@ async fn jobs_of_a_node_with_the_handler_get_its_defaults() {
 }
 
 #[actix::test]
-async fn jobs_of_a_node_without_the_handler_get_its_defaults_before_and_after_it_is_registered() {
+async fn jobs_get_handler_defaults_whether_enqueued_before_or_after_the_worker_starts() {
     for db in Database::both().await {
         let seen = Seen::default();
         let web = with_schedule(with_types(producer(&db))).start().await.unwrap();

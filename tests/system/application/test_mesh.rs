@@ -106,7 +106,7 @@ async fn delay_on_postgres_is_ended_by_run_now_and_not_by_advance() {
 }
 
 #[tokio::test]
-async fn only_a_handler_that_the_test_lacks_is_unserved() {
+async fn test_mesh_reports_only_its_missing_handlers_as_unserved() {
     for db in Database::both().await {
         let test = TestMesh::start_on(db.store(), node().job_elsewhere::<Book>()).await.unwrap();
         let (mesh, mut events) = (test.mesh(), test.mesh().job_events(64));
@@ -127,7 +127,7 @@ async fn only_a_handler_that_the_test_lacks_is_unserved() {
 }
 
 #[tokio::test]
-async fn connection_for_transactions_outlives_a_drain() {
+async fn test_mesh_reuses_one_connection_for_successive_transactional_jobs() {
     async fn backend(_: Add, tx: PgTransaction) -> Result<u32, JobError> {
         Ok(tx.query_one("SELECT pg_backend_pid()::oid", &[]).await?.get(0))
     }

@@ -114,7 +114,7 @@ async fn node_with_two_connections_serves_actors_and_bulk_requests() {
 }
 
 #[actix::test]
-async fn optional_connection_opens_when_it_can_and_yields_to_an_essential_one() {
+async fn bulk_connection_stays_open_only_while_the_server_has_a_connection_to_spare() {
     let role = Role::with_limit(2).await;
     let (store, _notices) = open_for_node(&role.url(), "a").await;
     register(&store, ["a"]).await;
@@ -144,7 +144,7 @@ async fn optional_connection_opens_when_it_can_and_yields_to_an_essential_one() 
 }
 
 #[actix::test]
-async fn starting_nodes_wait_for_two_connections() {
+async fn node_startup_waits_until_two_connections_are_available() {
     let (role, poolers) = (Role::with_limit(1).await, poolers(1));
     let start = async |url: &str, wait| {
         node(url).busy_wait(Duration::from_secs(2)).store_wait(wait).start().await

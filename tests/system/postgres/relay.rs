@@ -251,7 +251,7 @@ async fn client_receives_hints_on_its_own_channel_even_after_reconnecting() {
 }
 
 #[actix::test]
-async fn receiver_skips_delivered_parcels_beside_an_old_transaction_and_finds_its_late_commit() {
+async fn parcel_from_a_long_transaction_arrives_without_rescans_of_delivered_parcels() {
     const POST: &str = "SELECT meshwork.swap_parcels($1, 0, array_fill('b'::text, ARRAY[$2::int]), array_fill('x'::bytea, ARRAY[$2::int]))";
     let t = Subject::postgres().await;
     let swap = SwapParcels { node: stores::node("b"), first: 0, outgoing: Vec::new() };

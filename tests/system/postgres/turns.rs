@@ -218,7 +218,7 @@ async fn deleted_timer_is_not_mistaken_for_a_lost_commit() {
 }
 
 #[actix::test]
-async fn client_notifies_the_hosts_of_actors_only_of_small_inserts() {
+async fn client_notifies_an_actor_host_directly_only_if_it_inserts_few_messages() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;

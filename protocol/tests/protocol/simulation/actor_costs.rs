@@ -71,7 +71,7 @@ fn call_to_a_loaded_actor_costs_one_request_from_any_node() {
 }
 
 #[test]
-fn call_with_an_idempotency_key_is_looked_up_and_its_repeat_does_not_run() {
+fn call_with_an_idempotency_key_costs_a_lookup_and_does_not_run_again_if_repeated() {
     for_seeds(20, |seed| {
         let mut world = quiet_mesh(seed);
         for host in 0..3 {

@@ -52,7 +52,7 @@ fn nodes_that_restart_on_random_copies_form_one_mesh_per_copy() {
 }
 
 #[test]
-fn both_sides_report_a_copy_that_has_the_tokens_of_the_running_nodes() {
+fn node_on_a_copy_of_a_live_database_and_its_seed_refuse_each_other() {
     let mut world = World::mesh(1, fast(), Faults::none(), 3);
     let (copy, host) = (world.copy_database(0), world.add("staging", &["10.0.0.1:7946"]));
     world.start_on(host, copy);
@@ -80,7 +80,7 @@ fn outage_keeps_existing_links_and_only_delays_new_ones() {
 }
 
 #[test]
-fn groups_that_formed_apart_finish_merging_even_during_an_outage() {
+fn two_link_groups_finish_merging_even_during_a_store_outage() {
     for_seeds(40, |seed| {
         let mut world = World::new(seed, fast(), Faults::none());
         let seeds = ["10.0.0.1:7946", "10.0.0.2:7946"];

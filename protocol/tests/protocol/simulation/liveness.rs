@@ -319,7 +319,7 @@ fn job_is_stolen_if_the_only_free_local_slot_is_reserved() {
 }
 
 #[test]
-fn per_node_limit_lets_even_a_busier_node_take_the_blocked_job() {
+fn job_blocked_by_a_per_node_limit_moves_to_a_peer_even_if_the_peer_is_busier() {
     let tenant = |options| {
         let named = [("acme".parse().unwrap(), options)].into();
         Sharing {

@@ -98,7 +98,9 @@ pub(super) async fn opening_a_turn_does_not_claim_a_message_that_cannot_run(t: S
     );
 }
 
-pub(super) async fn turn_only_claims_a_message_that_needs_an_explicit_start(t: Subject) {
+pub(super) async fn turn_claims_but_does_not_start_a_suspect_expiring_or_at_most_once_message(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let mut jobs = [message(1, "suspect"), message(2, "once"), message(3, "expires")];
     jobs[1].terms.at_most_once = true;

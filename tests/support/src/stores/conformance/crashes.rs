@@ -161,7 +161,9 @@ async fn register_again(t: &Subject, last: Owner) -> Owner {
     Owner { generation: ask(&t.store, register).await.unwrap().generation, ..last }
 }
 
-pub(super) async fn lease_expiries_make_a_job_a_suspect_and_then_dead(t: Subject) {
+pub(super) async fn repeated_lease_expiries_make_a_job_a_crash_suspect_and_then_kill_it(
+    t: Subject,
+) {
     let [mut a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;

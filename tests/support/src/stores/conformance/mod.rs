@@ -126,7 +126,7 @@ cases! {
         turns_of_different_tenants_and_actor_keys_are_opened_independently,
         opening_a_turn_claims_the_first_message_once_regardless_of_its_affinity,
         opening_a_turn_does_not_claim_a_message_that_cannot_run,
-        turn_only_claims_a_message_that_needs_an_explicit_start,
+        turn_claims_but_does_not_start_a_suspect_expiring_or_at_most_once_message,
         turn_stops_reading_messages_at_the_first_blocked_message,
         compensating_flow_blocks_the_calls_timers_and_messages_of_its_serial_key,
         crash_is_blamed_on_suspect_actor_messages_before_suspect_jobs,
@@ -282,7 +282,7 @@ cases! {
     }
     resume {
         saving_a_step_also_claims_its_child_jobs_unless_they_have_to_wait,
-        withdrawn_wait_returns_its_signal_to_a_quiet_wait,
+        signal_of_a_withdrawn_wait_goes_to_a_wait_from_an_earlier_attempt,
         running_a_failed_flow_now_ends_its_backoffs_but_not_its_sleeps,
         wait_from_an_earlier_attempt_still_wakes_the_flow_once,
         incremental_reads_reconstruct_the_whole_flow,
@@ -290,11 +290,11 @@ cases! {
     }
     runs {
         flow_stays_declared_until_a_rewind_leaves_no_step,
-        mail_wakes_a_failed_flow_only_if_it_is_declared_and_not_halted,
+        signal_wakes_a_failed_flow_only_if_the_flow_is_declared_and_not_halted,
         every_kind_of_step_can_mark_its_flow_as_declared_for_all_runs,
         continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps,
         continued_flow_deduplicates_only_recent_signals,
-        continuing_restores_the_signals_of_unseen_waits_in_order,
+        continuing_a_flow_restores_the_signals_that_its_handler_has_not_seen,
         cancelled_flow_can_store_a_last_step_but_cannot_receive_signals_or_continue,
         rewinding_a_flow_restores_the_signals_that_its_discarded_waits_had_consumed,
         rewind_restores_the_signal_of_a_deleted_wait_unless_the_flow_has_continued,
@@ -319,8 +319,8 @@ cases! {
         remaining_compensations_run_in_order_after_one_is_cancelled,
         two_flows_do_not_deadlock_if_each_compensates_under_the_serial_key_of_the_other,
         compensation_overtakes_only_blocked_jobs_of_another_serial_key,
-        compensation_joins_its_serial_key_only_when_it_is_next,
-        actor_stays_free_while_its_compensation_waits_for_a_child,
+        compensation_blocks_its_serial_key_only_after_earlier_compensations_finish,
+        compensation_message_does_not_block_its_actor_while_a_child_still_runs,
         compensation_that_ends_while_blocked_is_retried_under_its_serial_key,
         child_of_a_compensation_can_run_under_the_serial_key_that_its_flow_holds,
         retried_descendant_of_a_compensation_can_run_under_the_held_serial_key,
@@ -456,7 +456,7 @@ cases! {
         job_never_starts_more_than_max_attempts_times,
         at_most_once_job_is_dead_after_any_interruption,
         lease_expiry_is_not_a_crash_if_its_process_registers_again,
-        lease_expiries_make_a_job_a_suspect_and_then_dead,
+        repeated_lease_expiries_make_a_job_a_crash_suspect_and_then_kill_it,
         store_prefers_the_declared_reason_for_the_end_of_a_lease,
         attempt_aborted_through_no_fault_of_the_job_is_not_counted,
     }

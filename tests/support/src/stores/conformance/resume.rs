@@ -181,7 +181,7 @@ pub(super) async fn flow_events_are_listed_in_order_with_wall_clock_times(t: Sub
     assert_eq!(ask(&t.store, read).await, Ok(expected));
 }
 
-pub(super) async fn withdrawn_wait_returns_its_signal_to_a_quiet_wait(t: Subject) {
+pub(super) async fn signal_of_a_withdrawn_wait_goes_to_a_wait_from_an_earlier_attempt(t: Subject) {
     let a = running(&t).await;
     send(&t, "a", 1).await;
     assert_eq!(

@@ -74,7 +74,9 @@ pub(super) async fn continuing_a_flow_keeps_its_serial_key_and_signals_but_disca
     assert_eq!(state(&t.store, 3).await, JobState::Scheduled);
 }
 
-pub(super) async fn continuing_restores_the_signals_of_unseen_waits_in_order(t: Subject) {
+pub(super) async fn continuing_a_flow_restores_the_signals_that_its_handler_has_not_seen(
+    t: Subject,
+) {
     let a = running(&t).await;
     for n in 1..=4 {
         send(&t, "a", n).await;
@@ -353,7 +355,9 @@ pub(super) async fn every_kind_of_step_can_mark_its_flow_as_declared_for_all_run
     }
 }
 
-pub(super) async fn mail_wakes_a_failed_flow_only_if_it_is_declared_and_not_halted(t: Subject) {
+pub(super) async fn signal_wakes_a_failed_flow_only_if_the_flow_is_declared_and_not_halted(
+    t: Subject,
+) {
     let a = begin(&t, (1..=6).map(spec)).await;
     let kinds = [(true, 1_000_000 * MS), (false, 1_000_000 * MS), (true, Halted::DELAY)];
     for (n, (declares, delay)) in (1..).zip(kinds.repeat(2)) {

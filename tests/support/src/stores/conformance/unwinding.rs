@@ -240,7 +240,9 @@ pub(super) async fn serial_key_stays_held_if_a_flow_and_its_child_fail_together(
     run_in_order(&t, &a, &[13, 2]).await;
 }
 
-pub(super) async fn compensation_joins_its_serial_key_only_when_it_is_next(t: Subject) {
+pub(super) async fn compensation_blocks_its_serial_key_only_after_earlier_compensations_finish(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "own"), serial(2, "own")]).await;
     for undo in [serial(13, "s"), serial(12, "s"), spec(11)] {
         tie(&t, claim(1, 1), &undo.id.to_string(), ChildKind::Undo, vec![undo]).await;
@@ -261,7 +263,9 @@ pub(super) async fn compensation_joins_its_serial_key_only_when_it_is_next(t: Su
     run_in_order(&t, &a, &[12, 5, 13, 2]).await;
 }
 
-pub(super) async fn actor_stays_free_while_its_compensation_waits_for_a_child(t: Subject) {
+pub(super) async fn compensation_message_does_not_block_its_actor_while_a_child_still_runs(
+    t: Subject,
+) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![message(11, "k")]).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
