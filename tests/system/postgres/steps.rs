@@ -221,7 +221,6 @@ async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_can
         let refused =
             cx.step_in_transaction("refused", async |tx| Ok(tx.batch_execute(twice).await?));
         assert!(refused.await.unwrap_err().is_retry());
-        // Cancel through a client, because a member of the mesh would notify the node.
         let options = PostgresOptions::new(&url).unwrap().with_schema("billing").unwrap();
         let operator = meshwork::Client::connect(Store::postgres_with(options)).await.unwrap();
         for name in ["first", "second"] {
