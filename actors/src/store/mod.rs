@@ -1,7 +1,7 @@
 //! The stores, which are the source of truth for jobs and leases.
 //!
-//! Every store handles the requests in [`meshwork_protocol::store`], each wrapped in a
-//! [`Call`](messages::Call) message, and passes the same conformance test suite.
+//! Every store handles the requests in [`meshwork_protocol::store`], each wrapped in an
+//! [`AnyCall`](messages::AnyCall) message, and passes the same conformance test suite.
 
 pub mod bounds;
 pub mod census;
