@@ -24,9 +24,13 @@ impl Capacity {
         self.max
     }
 
-    /// Sets the total capacity. Space that was already handed out is not revoked.
-    pub fn set_max(&mut self, max: usize) {
-        self.max = max;
+    /// Moves the total capacity towards `max`, given that jobs occupy `taken` units.
+    ///
+    /// The capacity shrinks only as the deque empties, and stays an eighth above the space in use.
+    /// Otherwise one tenant's backlog would overfill the deque, and leave no room for other tenants.
+    pub fn resize(&mut self, max: usize, taken: usize) {
+        let used = taken + self.reserved + self.acquired;
+        self.max = max.max(self.max.min(used + used.div_ceil(8)));
     }
 
     /// Returns the space reserved by inserts in flight.
@@ -110,6 +114,17 @@ mod tests {
         assert_eq!([0; 4].map(|_| capacity.reserve(1)), [true, true, true, false]);
         capacity.end_reservation();
         assert_eq!((capacity.reserved(), capacity.acquired(), capacity.acquire(1)), (2, 4, 1));
+    }
+
+    #[test]
+    fn capacity_shrinks_only_as_the_deque_empties() {
+        let mut capacity = Capacity::new(400);
+        let mut resized = |max, taken| {
+            capacity.resize(max, taken);
+            capacity.max()
+        };
+        assert_eq!([400, 160, 200, 0].map(|taken| resized(64, taken)), [400, 180, 180, 64]);
+        assert_eq!(resized(500, 0), 500);
     }
 
     #[test]

@@ -185,7 +185,7 @@ impl Dispatcher {
                 self.deque.set_slots(pace.slots);
                 if self.config.capacity > 0 {
                     // Very short jobs would empty a deque of the configured size before a claim returns.
-                    self.capacity.set_max(self.config.capacity.max(pace.capacity));
+                    self.capacity.resize(self.config.capacity.max(pace.capacity), self.taken());
                 }
                 left.iter().for_each(|left| self.leave(now, left));
                 self.budget.grant(more);
