@@ -32,6 +32,10 @@ const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
 /// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);
 
+/// The most slot time that a quiet tenant's jobs in the executor need together, at no less than
+/// [`UNMEASURED`] each. With zero, one delayed job would delay the tenant's next job too, and so on.
+const QUIET_WORK_MAX: Duration = Duration::from_millis(16);
+
 /// The minimum interval between charges for running jobs.
 const CHARGE_EVERY: Duration = Duration::from_millis(100);
 
@@ -299,9 +303,14 @@ impl Shares {
         Some((tenant, *position, self.accounts.get(tenant)?.stored?))
     }
 
-    /// Whether the tenant has no job on this node, and none is known to wait in the store.
-    pub fn is_idle(&self, tenant: &Tenant) -> bool {
-        self.accounts.get(tenant).is_none_or(|it| it.idle_since().is_some() && it.stored.is_none())
+    /// Returns `true` if the tenant has no queued job, here or in the store, and its jobs in the
+    /// executor are known to need only a few milliseconds.
+    pub fn is_quiet(&self, tenant: &Tenant) -> bool {
+        self.accounts.get(tenant).is_none_or(|it| {
+            let each = it.duration.unwrap_or(Duration::MAX).max(UNMEASURED);
+            let work = each.saturating_mul(u32::try_from(it.running).unwrap_or(u32::MAX));
+            !it.is_queued && it.stored.is_none() && work <= QUIET_WORK_MAX
+        })
     }
 
     /// Whether the store is likely to hold further jobs of the tenant.

@@ -7,7 +7,7 @@ use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
 use crate::nudge::Nudge;
 use crate::store::bounds::SHARED_BATCH_UNITS;
-use crate::time::Instant;
+use crate::time::{Instant, micros};
 
 impl Dispatcher {
     /// Receives jobs from a claim, a steal or an audit.
@@ -160,7 +160,7 @@ impl Dispatcher {
     }
 
     /// Returns `true` if the job is urgent: either other jobs wait for its permit, or it is a new
-    /// job of an otherwise idle tenant.
+    /// job of a quiet tenant.
     fn is_urgent(&self, job: &ClaimedJob) -> bool {
         match job.permit {
             Permit::Scarce => self.urgent_room(job.spec.priority) > 0,
@@ -168,11 +168,15 @@ impl Dispatcher {
         }
     }
 
-    /// Returns `true` if the tenant of a new job is otherwise idle, and the job should skip the
+    /// Returns `true` if the tenant of a new job is quiet, and the job should skip the
     /// batch of other tenants' jobs that it would wait behind.
     pub(super) fn is_quiet(&self, job: &JobSpec) -> bool {
-        self.pace.is_batching
-            && self.deque.shares().is_idle(&job.tenant)
+        let shares = self.deque.shares();
+        // Very short jobs leave the executor before the next claim returns, so it may not notice
+        // their backlog. They still queue up for the store.
+        let are_very_short = (1..=micros(WORK_AHEAD)).contains(&self.pace.service_us);
+        (self.pace.is_batching || are_very_short && shares.backlogs_if_shared() > Some(0))
+            && shares.is_quiet(&job.tenant)
             && self.urgent_room(job.priority) > 0
     }
 

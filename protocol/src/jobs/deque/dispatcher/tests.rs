@@ -1071,3 +1071,36 @@ fn tenant_stops_going_through_the_store_once_a_whole_round_had_no_job_of_it() {
         assert_eq!(planned(&mut it, 3, &[of(2, "quiet")])[0].claim, is_claimed);
     }
 }
+
+#[test]
+fn tenant_stays_quiet_while_its_started_jobs_need_little_slot_time() {
+    for (ran_ms, started) in [(0, 17), (8, 3), (100, 1)] {
+        let mut it = new(newest_first(64));
+        let pace = ExecutorPace { slots: 64, is_batching: true, ..ExecutorPace::default() };
+        set_pace(&mut it, pace);
+        let starts_at_once = |it: &mut Dispatcher, n| {
+            let plans = planned(it, 0, &[of(n, "quiet")]);
+            let is_started = plans[0].start();
+            let outcome = if is_started { Inserted::Started } else { Inserted::Claimed };
+            inserted(it, at_ms(0), plans, [outcome(FencingToken(1))]);
+            is_started
+        };
+        assert!(starts_at_once(&mut it, 0));
+        let (job, ran) = (claimed(of(0, "quiet"), 1).into(), Some(Duration::from_millis(ran_ms)));
+        let left = vec![DepartedJob { job, is_urgent: true, ran, charged_to: Some(id(0)) }];
+        report(&mut it, at_ms(0), ExecutorReport::Credit { more: 0, left, pace });
+        assert_eq!((1..30).filter(|n| starts_at_once(&mut it, *n)).count(), started);
+    }
+}
+
+#[test]
+fn quiet_tenant_skips_a_stored_backlog_of_very_short_jobs() {
+    for (service_us, is_started) in [(100, true), (100_000, false)] {
+        let mut it = new(newest_first(64));
+        set_pace(&mut it, ExecutorPace { slots: 4, service_us, ..ExecutorPace::default() });
+        it.handle(at_ms(1), Input::Nudged(Nudge::now(0)));
+        assert_eq!(trace(&mut it), ["claim 16"]);
+        answer(&mut it, at_ms(2), (0..16).map(|n| claimed(of(n, ["x", "y"][n as usize % 2]), 1)));
+        assert_eq!(starts(&planned(&mut it, 3, &[of(99, "quiet")])), [is_started]);
+    }
+}
