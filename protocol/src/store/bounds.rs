@@ -39,7 +39,7 @@ pub const BATCH_UNITS_MAX: usize = 4_096;
 /// One tenant's share of a commit while several tenants are active. It takes a few milliseconds, for
 /// which another tenant's request has to wait. With a smaller share, a busy tenant would spend much
 /// of its time on round trips and fsyncs.
-pub const SHARED_BATCH_UNITS: usize = 128;
+pub const SHARED_BATCH_UNITS: usize = 64;
 
 /// The maximum size of all requests waiting for a commit, in the same units. Further requests are
 /// rejected as busy. Sixteen full commits are about a second of work, and at most 64 MiB of text.
