@@ -313,6 +313,11 @@ impl Shares {
         })
     }
 
+    /// Whether the tenant has a job in the deque, or is likely to have one in the store.
+    pub fn has_queued(&self, tenant: &Tenant) -> bool {
+        self.accounts.get(tenant).is_some_and(|it| it.is_queued || it.stored.is_some())
+    }
+
     /// Whether the store is likely to hold further jobs of the tenant.
     pub fn has_stored(&self, tenant: &Tenant) -> bool {
         self.index.stored.contains(tenant)

@@ -3,12 +3,14 @@
 /// The deque's space, in units of one job. Each unit is *taken* by a job (queued, or offered to a
 /// thief), *reserved* by an insert in flight, *acquired* by a claim or a steal, or free.
 ///
-/// Invariant: only free space is handed out, so the four counts add up to the capacity. The
-/// exception is untracked claims that the node recovers: they arrive without a reservation, and can
-/// overfill the deque.
+/// Invariant: only free space and headroom are handed out, so the deque never grows past its
+/// ceiling. The exception is untracked claims that the node recovers: they arrive without a
+/// reservation, and can overfill the deque.
 #[derive(Clone, Debug)]
 pub struct Capacity {
     max: usize,
+    /// Follows `max` down only as the deque empties, and stays an eighth above the space in use.
+    ceiling: usize,
     reserved: usize,
     acquired: usize,
 }
@@ -16,7 +18,7 @@ pub struct Capacity {
 impl Capacity {
     /// Creates a capacity of `max` jobs, all of it free.
     pub fn new(max: usize) -> Self {
-        Self { max, reserved: 0, acquired: 0 }
+        Self { max, ceiling: max, reserved: 0, acquired: 0 }
     }
 
     /// Returns the total capacity.
@@ -24,13 +26,16 @@ impl Capacity {
         self.max
     }
 
-    /// Moves the total capacity towards `max`, given that jobs occupy `taken` units.
-    ///
-    /// The capacity shrinks only as the deque empties, and stays an eighth above the space in use.
-    /// Otherwise one tenant's backlog would overfill the deque, and leave no room for other tenants.
+    /// Returns the capacity plus any [headroom](Self::reserve_headroom).
+    pub fn ceiling(&self) -> usize {
+        self.ceiling
+    }
+
+    /// Sets the total capacity, given that jobs occupy `taken` units. Space that was already handed
+    /// out is not revoked.
     pub fn resize(&mut self, max: usize, taken: usize) {
         let used = taken + self.reserved + self.acquired;
-        self.max = max.max(self.max.min(used + used.div_ceil(8)));
+        (self.max, self.ceiling) = (max, max.max(self.ceiling.min(used + used.div_ceil(8))));
     }
 
     /// Returns the space reserved by inserts in flight.
@@ -47,6 +52,15 @@ impl Capacity {
     /// none is free.
     pub fn reserve(&mut self, taken: usize) -> bool {
         let is_free = self.free(taken) > 0;
+        self.reserved += usize::from(is_free);
+        is_free
+    }
+
+    /// Like [`reserve`](Self::reserve), but may use the *headroom* that remains of an earlier, larger
+    /// capacity. Without it, a deque that has shrunk below one tenant's backlog would have no room
+    /// for other tenants.
+    pub fn reserve_headroom(&mut self, taken: usize) -> bool {
+        let is_free = taken + self.reserved + self.acquired < self.ceiling;
         self.reserved += usize::from(is_free);
         is_free
     }
@@ -117,14 +131,21 @@ mod tests {
     }
 
     #[test]
-    fn capacity_shrinks_only_as_the_deque_empties() {
+    fn headroom_shrinks_only_as_the_deque_empties() {
         let mut capacity = Capacity::new(400);
         let mut resized = |max, taken| {
             capacity.resize(max, taken);
-            capacity.max()
+            (
+                capacity.ceiling(),
+                capacity.clone().reserve(taken),
+                capacity.clone().reserve_headroom(taken),
+            )
         };
-        assert_eq!([400, 160, 200, 0].map(|taken| resized(64, taken)), [400, 180, 180, 64]);
-        assert_eq!(resized(500, 0), 500);
+        assert_eq!(
+            [400, 160, 200, 0].map(|taken| resized(64, taken)),
+            [(400, false, false), (180, false, true), (180, false, false), (64, true, true)]
+        );
+        assert_eq!(resized(500, 0), (500, true, true));
     }
 
     #[test]

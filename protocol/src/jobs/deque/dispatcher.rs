@@ -297,7 +297,7 @@ impl Dispatcher {
 
     /// Returns the deque's capacity, which exceeds the configured value while jobs are short.
     pub fn capacity(&self) -> usize {
-        self.capacity.max()
+        self.capacity.ceiling()
     }
 
     /// Returns the number of queued jobs that any thief could get.

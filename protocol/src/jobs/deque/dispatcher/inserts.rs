@@ -145,6 +145,8 @@ impl Dispatcher {
     /// that has more than its share.
     fn reserve_space(&mut self, now: Instant, spec: &JobSpec) -> bool {
         self.capacity.reserve(self.taken())
+            || (!self.deque.shares().has_queued(&spec.tenant)
+                && self.capacity.reserve_headroom(self.taken()))
             || (self.give_way(now, |deque| deque.pop_for(&spec.tenant, spec.priority))
                 && self.capacity.reserve(self.taken()))
     }
