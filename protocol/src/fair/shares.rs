@@ -32,9 +32,9 @@ const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
 /// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);
 
-/// The most slot time that a quiet tenant's jobs in the executor need together, at no less than
-/// [`UNMEASURED`] each. With zero, one delayed job would delay the tenant's next job too, and so on.
-const QUIET_WORK_MAX: Duration = Duration::from_millis(16);
+/// The most jobs that a quiet tenant has in the executor, and by how many jobs it may be ahead of
+/// its share. With one, a delayed job would delay the tenant's next job too, and so on.
+const QUIET_JOBS_MAX: usize = 8;
 
 /// The minimum interval between charges for running jobs.
 const CHARGE_EVERY: Duration = Duration::from_millis(100);
@@ -303,14 +303,19 @@ impl Shares {
         Some((tenant, *position, self.accounts.get(tenant)?.stored?))
     }
 
-    /// Returns `true` if the tenant has no queued job, here or in the store, and its jobs in the
-    /// executor are known to need only a few milliseconds.
+    /// Returns `true` if the tenant has no queued job and is either idle, or runs only a few short
+    /// jobs beside other tenants without exceeding its share.
     pub fn is_quiet(&self, tenant: &Tenant) -> bool {
-        self.accounts.get(tenant).is_none_or(|it| {
-            let each = it.duration.unwrap_or(Duration::MAX).max(UNMEASURED);
-            let work = each.saturating_mul(u32::try_from(it.running).unwrap_or(u32::MAX));
-            !it.is_queued && it.stored.is_none() && work <= QUIET_WORK_MAX
-        })
+        let is_light = |it: &SlotAccount| {
+            let lead_max = it.scaled(it.duration.unwrap_or_default()) * QUIET_JOBS_MAX as u128;
+            it.is_short() && it.running < QUIET_JOBS_MAX && it.position <= self.reached + lead_max
+        };
+        let has_others = self.accounts.len() > 1;
+        !self.has_queued(tenant)
+            && self
+                .accounts
+                .get(tenant)
+                .is_none_or(|it| it.running == 0 || has_others && is_light(it))
     }
 
     /// Whether the tenant has a job in the deque, or is likely to have one in the store.

@@ -1,6 +1,7 @@
 //! Receives claimed jobs, and decides when each goes to the executor.
 
 use super::Dispatcher;
+use crate::fair::bounds::BATCH_SERVICE_MAX;
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::jobs::bounds::WORK_AHEAD;
 use crate::jobs::deque::order::DequeEntry;
@@ -174,8 +175,8 @@ impl Dispatcher {
         let shares = self.deque.shares();
         // Very short jobs leave the executor before the next claim returns, so it may not notice
         // their backlog. They still queue up for the store.
-        let are_very_short = (1..=micros(WORK_AHEAD)).contains(&self.pace.service_us);
-        (self.pace.is_batching || are_very_short && shares.backlogs_if_shared() > Some(0))
+        let are_short = (1..=micros(BATCH_SERVICE_MAX)).contains(&self.pace.service_us);
+        (self.pace.is_batching || are_short && shares.backlogs_if_shared() > Some(0))
             && shares.is_quiet(&job.tenant)
             && self.urgent_room(job.priority) > 0
     }

@@ -1073,9 +1073,12 @@ fn tenant_stops_going_through_the_store_once_a_whole_round_had_no_job_of_it() {
 }
 
 #[test]
-fn tenant_stays_quiet_while_its_started_jobs_need_little_slot_time() {
-    for (ran_ms, started) in [(0, 17), (8, 3), (100, 1)] {
+fn tenant_is_quiet_with_a_few_short_jobs_beside_others_until_it_is_ahead_of_its_share() {
+    for (has_others, finished, ran_ms, started) in
+        [(true, 1, 8, 7), (false, 1, 8, 1), (true, 20, 8, 1), (true, 1, 1_000, 1)]
+    {
         let mut it = new(newest_first(64));
+        push(&mut it, at_ms(0), has_others.then_some(99));
         let pace = ExecutorPace { slots: 64, is_batching: true, ..ExecutorPace::default() };
         set_pace(&mut it, pace);
         let starts_at_once = |it: &mut Dispatcher, n| {
@@ -1085,17 +1088,20 @@ fn tenant_stays_quiet_while_its_started_jobs_need_little_slot_time() {
             inserted(it, at_ms(0), plans, [outcome(FencingToken(1))]);
             is_started
         };
-        assert!(starts_at_once(&mut it, 0));
-        let (job, ran) = (claimed(of(0, "quiet"), 1).into(), Some(Duration::from_millis(ran_ms)));
-        let left = vec![DepartedJob { job, is_urgent: true, ran, charged_to: Some(id(0)) }];
-        report(&mut it, at_ms(0), ExecutorReport::Credit { more: 0, left, pace });
+        for _ in 0..finished {
+            assert!(starts_at_once(&mut it, 0));
+            let (job, ran) =
+                (claimed(of(0, "quiet"), 1).into(), Some(Duration::from_millis(ran_ms)));
+            let left = vec![DepartedJob { job, is_urgent: true, ran, charged_to: Some(id(0)) }];
+            report(&mut it, at_ms(0), ExecutorReport::Credit { more: 0, left, pace });
+        }
         assert_eq!((1..30).filter(|n| starts_at_once(&mut it, *n)).count(), started);
     }
 }
 
 #[test]
-fn quiet_tenant_skips_a_stored_backlog_of_very_short_jobs() {
-    for (service_us, is_started) in [(100, true), (100_000, false)] {
+fn quiet_tenant_skips_a_stored_backlog_of_short_jobs() {
+    for (service_us, is_started) in [(100, true), (1_000_000, false)] {
         let mut it = new(newest_first(64));
         set_pace(&mut it, ExecutorPace { slots: 4, service_us, ..ExecutorPace::default() });
         it.handle(at_ms(1), Input::Nudged(Nudge::now(0)));
