@@ -446,7 +446,7 @@ async fn starts_of_a_parent(configure: fn(MeshBuilder) -> MeshBuilder) -> usize 
 }
 
 #[actix::test]
-async fn a_flow_waits_in_memory_without_a_slot_unless_it_is_under_a_limit() {
+async fn waiting_flow_stays_in_memory_unless_its_queue_has_a_slot_limit() {
     assert!(starts_of_a_parent(|node| node).await < 51);
     assert_eq!(starts_of_a_parent(|node| node.slots(2).queue_slots("default", 1)).await, 51);
 }

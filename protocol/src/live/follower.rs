@@ -1,8 +1,10 @@
 //! Puts the announced changes of one actor into the order of their commits.
 //!
-//! Any node can commit a turn, and versions are random. A change is therefore delivered only if it
-//! replaces the version that the subscribers have. All other cases are resolved by reading the
-//! store. Version 0 (no state) can occur more than once, so a change from version 0 is delivered
+//! Changes can arrive out of order, because any node can commit a turn. Versions are random, so
+//! they cannot be sorted. Instead, a change names the version that it replaces, and is delivered
+//! when the subscribers have that version. If no change matches, the follower reads the store.
+//!
+//! Version 0 (no state) can occur more than once, so a change from version 0 is delivered
 //! only if it leads to a state that was read from the store.
 
 use std::collections::VecDeque;

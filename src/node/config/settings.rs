@@ -792,7 +792,8 @@ static SETTINGS: &[Setting] = &[
         "lease_term",
         SettingField::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
         "How long a node's lease stays valid after each renewal (the lease TTL). The jobs of a \
-         dead node wait up to this long. Nodes link only if they have the same value. The lease \
+         crashed node can wait this long, plus up to 5s until another node notices. \
+         Nodes link only if they have the same value. The lease \
          is renewed with one write every third of the term. A shorter term recovers jobs sooner \
          but tolerates only shorter store outages.",
     ),

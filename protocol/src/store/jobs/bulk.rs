@@ -83,8 +83,8 @@ pub fn pause_after(step: Duration) -> Duration {
 /// Returns how many milliseconds [`RunNow`] skips: every sleep with at most that much time left is
 /// ended. The arguments are the remaining times of the job's unfinished sleeps and of its snooze.
 ///
-/// A flow is snoozed until its next sleep ends. A sleep that ends well before the snooze must have
-/// been abandoned, for example because it lost a race. Such sleeps are considered only if there is
+/// A flow is due when its next sleep ends. A sleep that ends well before that time must have been
+/// abandoned, for example because it lost a race. Such a sleep decides the result only if there is
 /// no other sleep.
 pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
     let earliest_ms = snooze_ms.saturating_sub(SUSPENSION_LAG_MAX_MS);

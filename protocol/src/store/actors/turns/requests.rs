@@ -168,8 +168,8 @@ pub struct CloseTurn {
     pub state: Option<State>,
     /// The front message, which is marked as succeeded. It must be running under this claim.
     pub leader: Option<(Claim, MessageOutcome)>,
-    /// The stored messages behind the leader, which are marked as succeeded. They must be
-    /// unfinished.
+    /// The stored messages behind the leader, which this turn also handled. They must still be
+    /// waiting, and the commit marks them as succeeded.
     pub followers: Vec<(JobId, MessageOutcome)>,
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
