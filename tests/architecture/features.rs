@@ -1,5 +1,7 @@
 //! Checks which cargo features the code depends on.
 
+use std::process::Command;
+
 use crate::sources::texts;
 
 #[test]
@@ -12,4 +14,18 @@ fn postgres_features_differ_only_in_the_tls_provider() {
         ["actors/src/store/postgres/connect/provider.rs"],
         "use the feature `postgres-no-provider`, which `postgres` enables"
     );
+}
+
+#[test]
+fn build_without_features_has_no_dependency_of_an_integration() {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--offline", "-p", "meshwork", "--no-default-features"]);
+    let output = cargo.args(["--edges=normal", "--prefix=none"]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let has = |prefix: &str| tree.lines().any(|line| line.starts_with(prefix));
+    assert!(has("actix-rt "), "{tree}");
+    let optional = "actix-web axum clap http jiff meshwork-derive opentelemetry prometheus \
+                    rusqlite rustls sentry sqlx tokio-postgres toml tower tracing-subscriber";
+    assert_eq!(optional.split(' ').find(|prefix| has(prefix)), None);
 }
