@@ -4,8 +4,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
+use meshwork::Client;
+use meshwork::live::Topic;
 use meshwork::prelude::*;
 use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
+use meshwork_protocol::store::nodes::relay::SWAP_BYTES;
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
@@ -18,6 +21,7 @@ enum Work {
     Steps,
     Output,
     LargeResult,
+    Arguments(String),
 }
 
 impl Job for Work {
@@ -27,7 +31,7 @@ impl Job for Work {
 
 async fn work(job: Work, cx: FlowContext) -> Result<String, JobError> {
     match job {
-        Work::Nothing => {}
+        Work::Nothing | Work::Arguments(_) => {}
         Work::Steps => {
             for n in 0..5 {
                 cx.step(n.to_string(), async |_| Ok("x".repeat(100_000))).await?;
@@ -110,6 +114,9 @@ async fn units_ahead(
         let sum = client.query_one("SELECT coalesce(sum(units), 0) FROM written", &[]).await;
         sum.unwrap().get::<_, i64>(0) as usize
     };
+    // Messages for a client's subscription travel through the store.
+    let subscriber = Client::connect(Store::postgres(&url).unwrap()).await.unwrap();
+    let _subscription = subscriber.subscribe_to(&topic()).await.unwrap();
     // From now on, the node knows of both tenants.
     probe(&node).await;
     let caller = async |n| {
@@ -139,6 +146,10 @@ async fn units_ahead(
 
 async fn job(node: &Mesh, tenant: &str, work: Work) {
     node.call(Enqueue::new(&work).tenant(tenant)).await.unwrap();
+}
+
+fn topic() -> Topic<String> {
+    Topic::new("feed")
 }
 
 async fn quiet_job(node: &Mesh) {
@@ -203,4 +214,23 @@ async fn quiet_call_waits_for_few_batches_of_many_calls_or_large_states() {
         let probe = async |node: &Mesh| edit(node, "quiet", 0, 0).await;
         assert!(units_ahead(writes, callers, flood, probe).await <= 2 * BATCH, "{bytes} bytes");
     }
+}
+
+/// Each of these inserts is small enough to share the quiet tenant's connection.
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_large_arguments() {
+    let writes = Writes { event: "INSERT ON meshwork.jobs", text: "arguments" };
+    let flood =
+        async |node: &Mesh, _| job(node, "busy", Work::Arguments("x".repeat(100_000))).await;
+    assert!(units_ahead(writes, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_job_waits_for_few_batches_of_relayed_messages() {
+    let writes = Writes { event: "INSERT ON meshwork.parcels", text: "payload" };
+    let flood = async |node: &Mesh, _| {
+        node.publish(&topic(), &"x".repeat(100_000)).await.unwrap();
+        actix_rt::time::sleep(Duration::from_millis(50)).await;
+    };
+    assert!(units_ahead(writes, 16, flood, quiet_job).await <= 3 * (SWAP_BYTES / 1_024 + BATCH));
 }
