@@ -12,6 +12,7 @@ use meshwork_protocol::store::nodes::relay::SWAP_BYTES;
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::fixtures::database;
 
@@ -148,7 +149,7 @@ async fn job(node: &Mesh, tenant: &str, work: Work) {
     node.call(Enqueue::new(&work).tenant(tenant)).await.unwrap();
 }
 
-fn topic() -> Topic<String> {
+fn topic() -> Topic<Box<RawValue>> {
     Topic::new("feed")
 }
 
@@ -228,8 +229,10 @@ async fn quiet_job_waits_for_few_batches_of_large_arguments() {
 #[actix::test]
 async fn quiet_job_waits_for_few_batches_of_relayed_messages() {
     let writes = Writes { event: "INSERT ON meshwork.parcels", text: "payload" };
+    // Serialize the message only once, because the flood shares its thread with the probes.
+    let message = to_raw_value(&"x".repeat(100_000)).unwrap();
     let flood = async |node: &Mesh, _| {
-        node.publish(&topic(), &"x".repeat(100_000)).await.unwrap();
+        node.publish(&topic(), &message).await.unwrap();
         actix_rt::time::sleep(Duration::from_millis(50)).await;
     };
     assert!(units_ahead(writes, 16, flood, quiet_job).await <= 3 * (SWAP_BYTES / 1_024 + BATCH));
