@@ -48,7 +48,7 @@ pub enum CallError {
     )]
     Deadlock(LimitTarget),
     /// No live node can read the actor's state, or handle a message that is ahead of the call. The
-    /// call fails within about a second, or up to three if the nodes first try the state again.
+    /// call fails after about three seconds.
     ///
     /// As after a [`Deadlock`](Self::Deadlock), the message is withdrawn and safe to send again,
     /// unless it has an explicit id or a unique key. Such a message runs once the cause is fixed.

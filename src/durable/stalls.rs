@@ -2,14 +2,13 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::time::Duration;
 
 use actix_rt::time::sleep;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::stall::{
-    self, ActorStall, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY, StalledMessage,
+    self, ActorStall, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY,
 };
 use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::JobId;
@@ -23,19 +22,8 @@ use super::deadlock::withdraw;
 
 struct WatchedCall {
     message: JobId,
-    is_shared: bool,
-    since: Instant,
+    stalled_since: Option<Instant>,
     caller: oneshot::Sender<ActorStall>,
-}
-
-impl WatchedCall {
-    fn relation_to(&self, stalled: JobId) -> StalledMessage {
-        match (stalled == self.message, self.is_shared) {
-            (true, false) => StalledMessage::New,
-            (true, true) => StalledMessage::Shared,
-            (false, _) => StalledMessage::Ahead,
-        }
-    }
 }
 
 /// A handle to the task that checks the calls. The task ends when the handle is dropped.
@@ -65,7 +53,7 @@ impl StallWatch {
         let mut reply = pin!(reply);
         loop {
             let (caller, stalled) = oneshot::channel();
-            _ = self.calls.send(WatchedCall { message, is_shared, since: Clock.now(), caller });
+            _ = self.calls.send(WatchedCall { message, stalled_since: None, caller });
             let stall = tokio::select! {
                 biased;
                 reply = &mut reply => return reply,
@@ -95,14 +83,9 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
         // A store error is ignored, because the check is repeated.
         let (began, messages) = (Clock.now(), batch.iter().map(|it| it.message).collect());
         let stalls = read_stalls(&store, messages).await.unwrap_or_default();
-        for call in batch {
-            if let Some((message, (stall, age))) = stalls.get(&call.message)
-                && stall::fails_call(
-                    stall,
-                    *age,
-                    call.relation_to(*message),
-                    began.saturating_since(call.since),
-                )
+        for mut call in batch {
+            if let Some(stall) = stalls.get(&call.message)
+                && stall::is_confirmed(*call.stalled_since.get_or_insert(Clock.now()), began)
             {
                 _ = call.caller.send(stall.clone());
             } else {
@@ -112,11 +95,11 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
     }
 }
 
-/// Returns the stalled message of each call that waits for one, with the stall and its age.
+/// Returns the stall of each call that has one.
 async fn read_stalls(
     store: &StoreHandle,
     calls: Vec<JobId>,
-) -> StoreResult<SortedMap<JobId, (JobId, (ActorStall, Duration))>> {
+) -> StoreResult<SortedMap<JobId, ActorStall>> {
     let waits = SortedMap::from_iter(store.call(ReadWaits { jobs: calls.clone() }).await?);
     let next =
         |call: &JobId| stall::next_message(*call, waits.get(call).map_or(&[], Vec::as_slice));
@@ -130,8 +113,7 @@ async fn read_stalls(
         }
     }
     for (job, waits) in store.call(ReadWaits { jobs }).await? {
-        stalls.extend(stall::unserved(job, &waits).map(|it| (job, (it, Duration::ZERO))));
+        stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
     }
-    let stalled = |message: JobId| Some((message, stalls.get(&message)?.clone()));
-    Ok(calls.iter().filter_map(|call| Some((*call, stalled(next(call)?)?))).collect())
+    Ok(calls.iter().filter_map(|call| Some((*call, stalls.get(&next(call)?)?.clone()))).collect())
 }
