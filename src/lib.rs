@@ -147,8 +147,6 @@ mod manual {
     struct JobsKeys;
     #[doc = include_str!("../docs/jobs/limits.md")]
     struct JobsLimits;
-    #[doc = include_str!("../docs/jobs/output.md")]
-    struct JobsOutput;
     #[doc = include_str!("../docs/jobs/periodic.md")]
     struct JobsPeriodic;
     #[doc = include_str!("../docs/jobs/processes.md")]
@@ -165,24 +163,20 @@ mod manual {
     struct OperatingDashboard;
     #[doc = include_str!("../docs/operating/deploying.md")]
     struct OperatingDeploying;
-    #[doc = include_str!("../docs/operating/linking.md")]
-    struct OperatingLinking;
     #[doc = include_str!("../docs/operating/managing.md")]
     struct OperatingManaging;
     #[doc = include_str!("../docs/operating/monitoring.md")]
     struct OperatingMonitoring;
     #[doc = include_str!("../docs/operating/nodes.md")]
     struct OperatingNodes;
-    #[doc = include_str!("../docs/operating/retention.md")]
-    struct OperatingRetention;
+    #[doc = include_str!("../docs/operating/stores.md")]
+    struct OperatingStores;
     #[doc = include_str!("../docs/operating/upgrading.md")]
     struct OperatingUpgrading;
     #[doc = include_str!("../docs/reference/encryption.md")]
     struct ReferenceEncryption;
     #[doc = include_str!("../docs/reference/settings.md")]
     struct ReferenceSettings;
-    #[doc = include_str!("../docs/service/runtimes.md")]
-    struct ServiceRuntimes;
     #[doc = include_str!("../docs/service/transactions.md")]
     struct ServiceTransactions;
 }
