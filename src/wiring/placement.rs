@@ -15,10 +15,12 @@ const TENANT_ARBITERS_MAX: usize = 1_024;
 /// | Arbiter | Runs |
 /// |---|---|
 /// | `control` | time-critical work, such as failure detection and lease renewal |
-/// | `work` | the deque (the node's local run queue), prefetching and work stealing |
+/// | `work` | the deque (the node's local run queue), prefetching, work stealing, and the PostgreSQL connections for jobs and actors |
 /// | `tenant-0`, `tenant-1`, ... | async job handlers; there is one per CPU, plus one |
 /// | `actors-0`, `actors-1`, ... | the handlers of durable actors, if the node has any; one per `tenant` arbiter |
-/// | `store` | the embedded store |
+/// | `store` | the embedded store, or the PostgreSQL connections for leases and bulk requests |
+///
+/// If you supply the `work` or the `store` arbiter, all PostgreSQL connections run on `store`.
 ///
 /// # Examples
 ///
@@ -99,7 +101,7 @@ impl Placement {
         self
     }
 
-    /// Runs the embedded store on `arbiter`.
+    /// Runs the store, with all its connections, on `arbiter`.
     #[must_use]
     pub fn store(mut self, arbiter: ArbiterHandle) -> Self {
         self.store = Some(arbiter);
@@ -118,6 +120,9 @@ pub(crate) struct Arbiters {
     pub(crate) actors: Vec<ArbiterHandle>,
     has_own_for_actors: bool,
     pub(crate) store: ArbiterHandle,
+    /// The arbiter of the PostgreSQL connections for jobs and actors: `work` or `store`.
+    #[cfg(feature = "postgres-no-provider")]
+    pub(crate) job_connections: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
     own: OwnedArbiters,
     /// The handler arbiters that the node created. `Mesh` handles keep these arbiters alive. A
@@ -171,6 +176,11 @@ impl Arbiters {
             .collect::<Result<_, _>>()?;
         let store = own.place(placement.store.as_ref())?;
         Ok(Self {
+            #[cfg(feature = "postgres-no-provider")]
+            job_connections: match (&placement.work, &placement.store) {
+                (None, None) => work.clone(),
+                _ => store.clone(),
+            },
             control,
             work,
             tenants,

@@ -183,11 +183,10 @@ pub(crate) async fn open(
             let opened =
                 waiting.during(PostgresStore::open_within(options, config.store_wait)).await;
             let postgres = opened.map_err(|e| StoreError::Unusable(e.to_string()))?;
-            let slot = Unstarted::<PostgresStore>::new("PostgresStore", STORE_BOUND);
-            let handle = StoreHandle::of(&slot.addr());
             let notices = Some(postgres.notices(id));
             let connected = postgres.connected_within(deadline.saturating_since(Clock.now()));
-            let running = slot.start(&arbiters.store, deaths, |_| postgres);
+            let (handle, running) =
+                postgres.start_split(&arbiters.job_connections, &arbiters.store, deaths);
             if let Err(error) = waiting.during(connected).await {
                 deaths.silence();
                 running.stop().await;

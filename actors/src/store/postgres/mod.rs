@@ -52,6 +52,7 @@ use std::fmt;
 use std::time::Duration;
 
 use actix::prelude::*;
+use actix_rt::ArbiterHandle;
 use actix_rt::time::Instant;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::id::NodeId;
@@ -120,17 +121,22 @@ pub use self::server::{ServerActivity, ServerFacts, Snapshot};
 use self::session::ConnectionRole;
 use self::worker::{ConnectionWorker, RequestQueues, WorkItem};
 use super::bounds::MAILBOX_MAX;
-use super::messages::{AnyCall, Close, Serve};
+use super::messages::{AnyCall, Close, Serve, StoreHandle};
 pub use super::migrated::Migrated;
 use super::notices::Notices;
 use super::reply::{self, Caller};
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::{DeathReporter, RunningActor, Unstarted};
 use crate::runtime::task::{join_few, spawn};
 
 /// The store in a PostgreSQL database.
 pub struct PostgresStore {
     database: PgDatabase,
     queues: RequestQueues,
+    /// The workers that this actor runs, until it starts them. `None` stands for all four.
+    workers: Option<Vec<ConnectionWorker>>,
+    /// The other actor of a [split](Self::start_split) store. Dropping this stops it.
+    _lease_half: Option<RunningActor>,
 }
 
 impl PostgresStore {
@@ -154,7 +160,37 @@ impl PostgresStore {
         wait: Duration,
     ) -> Result<Self, ConnectError> {
         let id = migrate::prepare(&options, wait).await?;
-        Ok(Self { database: PgDatabase::new(options, id), queues: RequestQueues::default() })
+        let (database, queues) = (PgDatabase::new(options, id), RequestQueues::default());
+        Ok(Self { database, queues, workers: None, _lease_half: None })
+    }
+
+    /// Starts a node's store as two actors that share their queues.
+    ///
+    /// The actor on `for_jobs` receives most requests, and runs the connections for jobs and for
+    /// durable actors. If their senders are on the same arbiter, a round trip wakes no other thread.
+    /// The actor on `for_leases` receives the requests about leases, so that the load on `for_jobs`
+    /// cannot delay them. It runs the connections for leases and for bulk requests.
+    pub fn start_split(
+        self,
+        for_jobs: &ArbiterHandle,
+        for_leases: &ArbiterHandle,
+        deaths: &DeathReporter,
+    ) -> (StoreHandle, RunningActor) {
+        let start = |arbiter: &ArbiterHandle, workers: Vec<_>, lease_half| {
+            let (database, queues) = (self.database.clone(), self.queues.clone());
+            let half = Self { database, queues, workers: Some(workers), _lease_half: lease_half };
+            let slot = Unstarted::<Self>::new("PostgresStore", MAILBOX_MAX);
+            (StoreHandle::of(&slot.addr()), slot.start(arbiter, deaths, |_| half))
+        };
+        let [jobs, leases, bulk, actors] = ConnectionWorker::all(&self.database, &self.queues);
+        let (lease_handle, lease_half) = start(for_leases, vec![leases, bulk], None);
+        let (mut handle, running) = start(for_jobs, vec![jobs, actors], Some(lease_half));
+        handle.register = lease_handle.register.clone();
+        handle.renew = lease_handle.renew.clone();
+        handle.leases = lease_handle.leases.clone();
+        handle.reap = lease_handle.reap.clone();
+        handle.foretell = lease_handle.foretell.clone();
+        (handle, running)
     }
 
     /// Attaches the store to `node`, and returns the stream of notices about jobs that are enqueued
@@ -199,7 +235,8 @@ impl Actor for PostgresStore {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
-        for worker in ConnectionWorker::all(&self.database, &self.queues) {
+        let all = || ConnectionWorker::all(&self.database, &self.queues).into();
+        for worker in self.workers.take().unwrap_or_else(all) {
             let worker = spawn(worker.serve());
             let me = ctx.address();
             spawn(async move {

@@ -144,7 +144,7 @@ pub(super) struct ConnectionWorker {
 }
 
 impl ConnectionWorker {
-    /// Creates the worker of each connection.
+    /// Creates the worker of each connection, in the order of [`RequestQueues::ROLES`].
     pub(super) fn all(database: &PgDatabase, queues: &RequestQueues) -> [Self; 4] {
         let (lender, borrowers) = mpsc::channel(RequestQueues::ROLES.len());
         let mut borrowers = Some(borrowers);
