@@ -21,7 +21,7 @@ use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::flows::{holds, mailbox, signals};
 use crate::store::sqlite::jobs::claims::CLAIM_STARTED;
 use crate::store::sqlite::jobs::due::is_invalid_row;
-use crate::store::sqlite::jobs::insert::insert_spec;
+use crate::store::sqlite::jobs::insert::{INSERT_JOB, insert_spec};
 use crate::store::sqlite::jobs::lookup;
 use crate::store::sqlite::jobs::prerequisites::AFTER;
 use crate::store::sqlite::jobs::retention::remove;
@@ -266,7 +266,9 @@ impl ActorRows for TurnTx<'_> {
             Some(queue) => self.tx.row_in(&call.handler, queue)?,
             None => self.tx.handler(&call.handler)?,
         };
-        let seq = insert_spec(self.tx, call)?.ok_or(rusqlite::Error::StatementChangedRows(0))?;
+        let mut insert_job = self.tx.connection.prepare_cached(INSERT_JOB)?;
+        let seq = insert_spec(self.tx, &mut insert_job, call)?
+            .ok_or(rusqlite::Error::StatementChangedRows(0))?;
         let row = (
             seq,
             self.node,

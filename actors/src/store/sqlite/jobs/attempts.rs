@@ -181,6 +181,7 @@ impl Operation for Finish {
             let of = (claim.job.as_bytes(), number(claim.token.0), tx.node(node)?);
             tx.connection.prepare_cached(REASSIGN)?.execute(of)?;
         }
+        let mut succeed = tx.connection.prepare_cached(SUCCEED)?;
         let finished =
             self.ended.iter().enumerate().map(|(nth, FinishedAttempt { claim, disposition })| {
                 let run = self.runs.get(nth);
@@ -203,7 +204,7 @@ impl Operation for Finish {
                 }
                 let changed = match disposition {
                     Disposition::Succeeded(result) => {
-                        change(SUCCEED, &[result, &now_ms, &ahead_ms, &ran_ms])
+                        succeed.execute((job, token, result, now_ms, ahead_ms, ran_ms))
                     }
                     Disposition::Dead(error) => change(DEAD_LETTER, &[error, &now_ms]),
                     Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),

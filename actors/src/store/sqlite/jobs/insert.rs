@@ -9,7 +9,7 @@ use meshwork_protocol::store::jobs::prerequisites::waiting;
 use meshwork_protocol::store::limits::gates::{InsertAdmission, admit_insert};
 use meshwork_protocol::store::{Insert, Inserted, NewJob};
 use meshwork_protocol::trace::TraceContext;
-use rusqlite::{OptionalExtension, params};
+use rusqlite::{CachedStatement, OptionalExtension, Statement, params};
 
 use super::announcements::announce;
 use super::debounce;
@@ -25,7 +25,7 @@ use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::limits::gates::{PARKED, debit, parks};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, lost};
 
-const INSERT_JOB: &str = "
+pub(crate) const INSERT_JOB: &str = "
     INSERT INTO jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, max_attempts, pinned, origin,
         enqueued_ms, backoff_ms, backoff_max_ms, timeout_ms, delay_ms, at_most_once, expires_at_ms,
@@ -74,11 +74,17 @@ impl Operation for Insert {
         let rules = if owner.is_none() && may_flood { tx.read_limits()? } else { tx.limits() };
         let admitted = rules.map(|rules| admit_insert(&rules, tx, self, tx.now.monotonic_ms));
         let mut admitted = admitted.transpose()?.into_iter().flatten();
+        let mut statements = InsertStatements {
+            job: tx.connection.prepare_cached(INSERT_JOB)?,
+            state: tx.connection.prepare_cached(INSERT_STATE)?,
+        };
         let inserted = self.jobs.iter().map(|job| {
             let admission = admitted.next().unwrap_or_default();
-            with_defaults(tx, job, |job| insert(tx, owner, job, admission))
+            with_defaults(tx, job, |job| insert(tx, &mut statements, owner, job, admission))
         });
         let inserted: Vec<Inserted> = inserted.collect::<rusqlite::Result<_>>()?;
+        // Return the statements to the cache, because settling can insert further jobs.
+        drop(statements);
         debit(tx, self.gated_starts(&inserted), None)?;
         for waiting in waiting(self.jobs.iter(), &inserted) {
             if let Some(failed) = wait_for(tx, &waiting)? {
@@ -93,8 +99,16 @@ impl Operation for Insert {
     }
 }
 
+/// The statements that run for every job. A batch takes them from the cache once, because each
+/// lookup hashes the statement's text twice.
+struct InsertStatements<'a> {
+    job: CachedStatement<'a>,
+    state: CachedStatement<'a>,
+}
+
 fn insert(
     tx: &Tx<'_>,
+    statements: &mut InsertStatements<'_>,
     owner: Option<i64>,
     job: &NewJob,
     admission: InsertAdmission,
@@ -106,7 +120,9 @@ fn insert(
     {
         return Ok(inserted);
     }
-    let Some(seq) = insert_spec(tx, spec)? else { return Ok(Inserted::Duplicate) };
+    let Some(seq) = insert_spec(tx, &mut statements.job, spec)? else {
+        return Ok(Inserted::Duplicate);
+    };
     let (first, due) = tx.now.first_state(spec.due);
     let expires = spec.terms.expires.map(|expires| tx.now.expiry(expires));
     let is_behind = is_behind(tx, spec)?;
@@ -135,7 +151,7 @@ fn insert(
         None => first,
     };
     let token = u64::from(owner.is_some());
-    tx.connection.prepare_cached(INSERT_STATE)?.execute(params![
+    statements.state.execute(params![
         seq,
         state.number(),
         tx.node(&job.affinity)?,
@@ -167,12 +183,17 @@ fn insert(
     })
 }
 
-/// Inserts a job's row of `jobs` and returns its seq, unless the id exists.
-pub(crate) fn insert_spec(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<Option<i64>> {
+/// Inserts a job's row of `jobs` and returns its seq, unless the id exists. `statement` is
+/// [`INSERT_JOB`].
+pub(crate) fn insert_spec(
+    tx: &Tx<'_>,
+    statement: &mut Statement<'_>,
+    spec: &JobSpec,
+) -> rusqlite::Result<Option<i64>> {
     let Overrides { retry, timeout } = spec.overrides;
     let (run_at_ms, delay_ms) = due_columns(spec.due);
     let (expires_at_ms, expires_after_ms) = spec.terms.expires.map(due_columns).unzip();
-    let inserted = tx.connection.prepare_cached(INSERT_JOB)?.execute(params![
+    let inserted = statement.execute(params![
         spec.id.as_bytes(),
         spec.handler.as_str(),
         spec.arguments,
