@@ -65,6 +65,12 @@ impl TenantSubqueue {
         self.classes.iter().filter_map(|class| class.first()).map(|sort_key| sort_key.0).min()
     }
 
+    /// Returns the entry of a tenant with these jobs. `rank` is `None` if the tenant is at a limit.
+    fn rotation_entry(&self, rank: Option<TenantRank>) -> Option<RotationEntry> {
+        let (rank, oldest) = (rank?, *self.by_age.keys().next()?);
+        Some(RotationEntry { level: self.level()?, rank, oldest, jobs: self.by_age.len() })
+    }
+
     fn first(&self, level: Reverse<i16>) -> Option<DequeLocation> {
         let firsts = (0..CLASSES).filter_map(|class| {
             let sort_key = *self.classes[class].first()?;
@@ -94,6 +100,11 @@ pub(super) struct TenantJobs {
 }
 
 impl TenantJobs {
+    /// Returns the tenant's rank in the rotations, unless a limit keeps it out of them.
+    fn open_rank(&self) -> Option<TenantRank> {
+        self.is_open.then_some(self.rank)
+    }
+
     fn open<'a>(&'a self, gates: &'a NodeGates) -> impl Iterator<Item = &'a TenantSubqueue> {
         self.queues.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, queue)| queue)
     }
@@ -143,10 +154,52 @@ impl TenantJobs {
 #[derive(Clone, Debug, Default)]
 struct Rotation {
     /// The tenants in serving order: by highest priority, then by position.
-    by_rank: SortedSet<(Reverse<i16>, TenantRank, Tenant)>,
+    by_rank: SortedSet<((Reverse<i16>, TenantRank), Tenant)>,
     /// The tenants, ordered by their oldest jobs.
     oldest: SortedSet<(Age, Tenant)>,
     jobs: usize,
+}
+
+/// What a [`Rotation`] holds about one tenant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct RotationEntry {
+    level: Reverse<i16>,
+    rank: TenantRank,
+    oldest: Age,
+    jobs: usize,
+}
+
+/// Changes a tenant's entry in the rotation of `of`. `None` means that the tenant is not in it.
+fn update_rotation(
+    rotations: &mut SortedMap<Limited, Rotation>,
+    (tenant, of): (&Tenant, &Limited),
+    old: Option<RotationEntry>,
+    new: Option<RotationEntry>,
+) {
+    if old == new {
+        return;
+    }
+    let rotation = rotations.entry(of.clone()).or_default();
+    let ranks = [old, new].map(|entry| entry.map(|it| (it.level, it.rank)));
+    replace_key(&mut rotation.by_rank, ranks, tenant);
+    replace_key(&mut rotation.oldest, [old, new].map(|entry| Some(entry?.oldest)), tenant);
+    rotation.jobs = rotation.jobs - old.map_or(0, |it| it.jobs) + new.map_or(0, |it| it.jobs);
+    if rotation.by_rank.is_empty() && *of != Limited::default() {
+        rotations.remove(of);
+    }
+}
+
+fn replace_key<K: Ord>(
+    index: &mut SortedSet<(K, Tenant)>,
+    [old, new]: [Option<K>; 2],
+    tenant: &Tenant,
+) {
+    if old != new {
+        if let Some(old) = old {
+            index.remove(&(old, tenant.clone()));
+        }
+        index.extend(new.map(|new| (new, tenant.clone())));
+    }
 }
 
 /// The queued jobs by tenant, and the tenants' rotations.
@@ -165,8 +218,7 @@ impl TenantIndex {
 
     /// Returns the tenant that is next, and its jobs.
     pub(super) fn next(&self, gates: &NodeGates) -> Option<(&Tenant, &TenantJobs)> {
-        let (.., tenant) =
-            self.open(gates).filter_map(|rotation| rotation.by_rank.first()).min()?;
+        let (_, tenant) = self.open(gates).filter_map(|rotation| rotation.by_rank.first()).min()?;
         self.by_tenant.get_key_value(tenant)
     }
 
@@ -221,31 +273,32 @@ impl TenantIndex {
         gates: &NodeGates,
         join: impl FnOnce() -> u128,
     ) {
-        let mut of_tenant = self.by_tenant.remove(tenant).unwrap_or_else(|| {
-            let (rank, is_open) = (self.rank_at(join()), gates.is_open_to(tenant));
+        let of_tenant = self.by_tenant.entry(tenant.clone()).or_insert_with(|| {
+            self.count += 1;
+            let (rank, is_open) = ((join(), self.count), gates.is_open_to(tenant));
             TenantJobs { queues: SortedMap::new(), len: 0, rank, is_open }
         });
-        self.leave_rotation(tenant, &of_tenant, of);
+        let rank = of_tenant.open_rank();
         let queue = of_tenant.queues.entry(of.clone()).or_default();
+        let old = queue.rotation_entry(rank);
         of_tenant.len += usize::from(queue.classes[job.class].insert(job.sort_key));
         queue.by_age.insert(job.sort_key.1, job);
-        self.join_rotation(tenant, &of_tenant, of);
-        self.by_tenant.insert(tenant.clone(), of_tenant);
+        update_rotation(&mut self.rotations, (tenant, of), old, queue.rotation_entry(rank));
     }
 
     pub(super) fn remove(&mut self, tenant: &Tenant, of: &Limited, job: DequeLocation) {
-        let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
-        self.leave_rotation(tenant, &of_tenant, of);
-        if let Some(queue) = of_tenant.queues.get_mut(of) {
-            of_tenant.len -= usize::from(queue.classes[job.class].remove(&job.sort_key));
-            queue.by_age.remove(&job.sort_key.1);
-            if queue.by_age.is_empty() {
-                of_tenant.queues.remove(of);
-            }
+        let Some(of_tenant) = self.by_tenant.get_mut(tenant) else { return };
+        let rank = of_tenant.open_rank();
+        let Some(queue) = of_tenant.queues.get_mut(of) else { return };
+        let old = queue.rotation_entry(rank);
+        of_tenant.len -= usize::from(queue.classes[job.class].remove(&job.sort_key));
+        queue.by_age.remove(&job.sort_key.1);
+        update_rotation(&mut self.rotations, (tenant, of), old, queue.rotation_entry(rank));
+        if queue.by_age.is_empty() {
+            of_tenant.queues.remove(of);
         }
-        self.join_rotation(tenant, &of_tenant, of);
-        if of_tenant.len > 0 {
-            self.by_tenant.insert(tenant.clone(), of_tenant);
+        if of_tenant.len == 0 {
+            self.by_tenant.remove(tenant);
         }
     }
 
@@ -258,53 +311,25 @@ impl TenantIndex {
     /// Moves a tenant to a position.
     pub(super) fn set_position(&mut self, tenant: &Tenant, position: u128) {
         if self.by_tenant.get(tenant).is_some_and(|of_tenant| of_tenant.rank.0 != position) {
-            self.change(tenant, |this, of_tenant| of_tenant.rank = this.rank_at(position));
+            self.count += 1;
+            let rank = (position, self.count);
+            self.change(tenant, |of_tenant| of_tenant.rank = rank);
         }
     }
 
     /// Sets whether the tenant is below its limits.
     pub(super) fn set_open(&mut self, tenant: &Tenant, is_open: bool) {
-        self.change(tenant, |_, of_tenant| of_tenant.is_open = is_open);
+        self.change(tenant, |of_tenant| of_tenant.is_open = is_open);
     }
 
-    fn rank_at(&mut self, position: u128) -> TenantRank {
-        self.count += 1;
-        (position, self.count)
-    }
-
-    /// Applies `change` to a tenant, and reinserts the tenant into each rotation in which it has
-    /// jobs.
-    fn change(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Self, &mut TenantJobs)) {
-        let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
-        for of in of_tenant.queues.keys() {
-            self.leave_rotation(tenant, &of_tenant, of);
-        }
-        change(self, &mut of_tenant);
-        for of in of_tenant.queues.keys() {
-            self.join_rotation(tenant, &of_tenant, of);
-        }
-        self.by_tenant.insert(tenant.clone(), of_tenant);
-    }
-
-    fn join_rotation(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
-        let Some(queue) = of_tenant.queues.get(of).filter(|_| of_tenant.is_open) else { return };
-        let rotation = self.rotations.entry(of.clone()).or_default();
-        let oldest = queue.by_age.keys().next().map(|age| (*age, tenant.clone()));
-        rotation.by_rank.extend(queue.level().map(|level| (level, of_tenant.rank, tenant.clone())));
-        rotation.oldest.extend(oldest);
-        rotation.jobs += queue.by_age.len();
-    }
-
-    fn leave_rotation(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
-        let Some(queue) = of_tenant.queues.get(of).filter(|_| of_tenant.is_open) else { return };
-        let Some(rotation) = self.rotations.get_mut(of) else { return };
-        if let (Some(level), Some(age)) = (queue.level(), queue.by_age.keys().next()) {
-            rotation.by_rank.remove(&(level, of_tenant.rank, tenant.clone()));
-            rotation.oldest.remove(&(*age, tenant.clone()));
-        }
-        rotation.jobs -= queue.by_age.len();
-        if rotation.by_rank.is_empty() && *of != Limited::default() {
-            self.rotations.remove(of);
+    /// Changes a tenant's rank or whether it is open, and updates each rotation in which it has jobs.
+    fn change(&mut self, tenant: &Tenant, change: impl FnOnce(&mut TenantJobs)) {
+        let Some(of_tenant) = self.by_tenant.get_mut(tenant) else { return };
+        let old_rank = of_tenant.open_rank();
+        change(of_tenant);
+        for (of, queue) in &of_tenant.queues {
+            let [old, new] = [old_rank, of_tenant.open_rank()].map(|it| queue.rotation_entry(it));
+            update_rotation(&mut self.rotations, (tenant, of), old, new);
         }
     }
 
