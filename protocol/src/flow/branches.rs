@@ -321,6 +321,7 @@ impl Branches {
             .filter(|(_, it)| is_due(it, &heads))
             .map(|(name, _)| Arc::clone(name))
             .collect();
+        drop(heads);
         for name in &woken {
             if let Some(branch) = self.all.get_mut(name) {
                 (branch.state, branch.since) = (BranchState::Working, now);

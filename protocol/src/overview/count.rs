@@ -296,13 +296,13 @@ impl Count {
         known: &[QueueName],
     ) -> CensusFindings {
         let mut blockers = Blockers::new(&self.basis.rules, sets, paused);
-        let mut sums = SortedMap::<(&QueueName, JobStatus), JobEstimate>::new();
-        let mut halted = SortedMap::<&QueueName, JobEstimate>::new();
+        let mut sums = SortedMap::<(QueueName, JobStatus), JobEstimate>::new();
+        let mut halted = SortedMap::<QueueName, JobEstimate>::new();
         for (evidence, tally) in self.evidence() {
             if tally.is_halted() {
-                halted.entry(&tally.queue).or_default().add(evidence, tally.jobs);
+                halted.entry(tally.queue.clone()).or_default().add(evidence, tally.jobs);
             }
-            sums.entry((&tally.queue, tally.status)).or_default().add(evidence, tally.jobs);
+            sums.entry((tally.queue.clone(), tally.status)).or_default().add(evidence, tally.jobs);
             blockers.add(evidence, tally);
         }
 
@@ -310,7 +310,7 @@ impl Count {
         let names = self.lanes.values().filter_map(|lane| lane.queue.as_ref());
         let names = names.chain(known).chain([&default]).chain(self.arrivals.keys());
         let names = names.chain(paused.iter().map(|(queue, _)| queue));
-        let names = names.chain(sums.keys().map(|(queue, _)| *queue));
+        let names = names.chain(sums.keys().map(|(queue, _)| queue));
         let mut queues: SortedMap<_, _> =
             names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect();
         self.mark_estimates(&mut queues);
@@ -320,12 +320,12 @@ impl Count {
                 row.oldest_due_age_ms = row.oldest_due_age_ms.max(age_ms);
             }
         }
-        let paused: SortedMap<_, _> = paused.iter().map(|(queue, ms)| (queue, *ms)).collect();
+        let paused: SortedMap<_, _> = paused.iter().cloned().collect();
         let per_s = |jobs: u64| jobs as f64 * 1_000.0 / RATE_WINDOW_MS as f64;
         let mut totals = Workload::default();
         for (name, row) in queues.iter_mut() {
             for status in Workload::STATUSES {
-                let jobs = sums.get(&(name, status)).map_or(0, |sum| sum.jobs());
+                let jobs = sums.get(&(name.clone(), status)).map_or(0, |sum| sum.jobs());
                 row.jobs.add(status, jobs, false);
                 totals.add(status, jobs, row.jobs.estimated.contains(&status));
             }

@@ -9,6 +9,7 @@ use std::{fmt, mem};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::blocks::Blocks;
 use super::iter::{IntoIter, Iter, Keys, Range, Values};
 
 /// The maximum number of entries in a block. An insertion or removal shifts up to this many.
@@ -21,17 +22,20 @@ type Position = (usize, usize);
 ///
 /// A lookup is two binary searches. When a block splits or becomes empty, the list of blocks is
 /// shifted. That cost is linear but small, so the map suits up to about a million entries.
+///
+/// Unlike with `BTreeMap`, keys or values that are references stay borrowed until the map is
+/// dropped, and their lifetimes must match exactly. If the compiler objects, use owned keys.
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
     /// Invariant: keys ascend across all blocks. If there are several blocks, none is empty.
-    blocks: Vec<Vec<(K, V)>>,
+    blocks: Blocks<(K, V)>,
     len: usize,
 }
 
 #[allow(missing_docs, reason = "these methods are documented at `BTreeMap`")]
 impl<K, V> SortedMap<K, V> {
     pub const fn new() -> Self {
-        Self { blocks: Vec::new(), len: 0 }
+        Self { blocks: Blocks::new(), len: 0 }
     }
 
     pub fn len(&self) -> usize {
@@ -378,7 +382,7 @@ impl<K, V> IntoIterator for SortedMap<K, V> {
     type IntoIter = IntoIter<K, V>;
 
     fn into_iter(self) -> IntoIter<K, V> {
-        IntoIter { front: Vec::new().into_iter(), rest: self.blocks.into_iter() }
+        IntoIter { front: Vec::new().into_iter(), rest: self.blocks.into_list().into_iter() }
     }
 }
 

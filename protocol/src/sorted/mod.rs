@@ -7,6 +7,7 @@
 //! [`SortedMap`] and [`SortedSet`] behave like `BTreeMap` and `BTreeSet`. They hash nothing, so keys
 //! that users choose cannot cause collisions. Public signatures use the standard types.
 
+mod blocks;
 mod iter;
 mod map;
 mod set;

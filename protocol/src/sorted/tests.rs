@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
+use std::rc::Rc;
 
 use fastrand::Rng;
 use proptest::prelude::*;
@@ -30,6 +31,19 @@ fn assert_same_reads(ours: &SortedMap<usize, u64>, std: &BTreeMap<usize, u64>, r
     assert_eq!(from_both_ends(ours.iter(), seed), from_both_ends(std.iter(), seed));
     assert!(ours.clone().into_iter().eq(std.clone()));
     assert_eq!(*ours, SortedMap::from_iter(std.clone()), "equality ignores the block boundaries");
+}
+
+#[test]
+fn every_entry_is_dropped() {
+    let value = Rc::new(());
+    let ways: [fn(SortedMap<usize, Rc<()>>); 4] =
+        [drop, |map| drop(map.clone()), |mut map| map.clear(), |map| drop(map.into_iter().next())];
+    for len in [0, 1, KEYS] {
+        for consume in ways {
+            consume((0..len).map(|key| (key, value.clone())).collect());
+            assert_eq!(Rc::strong_count(&value), 1, "a map of {len} entries has leaked some");
+        }
+    }
 }
 
 proptest! {
@@ -76,10 +90,10 @@ proptest! {
     #[test]
     fn order_by_key_matches_a_stable_sort(mut items: Vec<u8>) {
         let (mut expected, mut cached) = (items.clone(), items.clone());
-cached.order_by_cached_key(|it| it % 8);
+        cached.order_by_cached_key(|it| it % 8);
         expected.sort_by_key(|it| it % 8);
         items.order_by_key(|it| it % 8);
         assert_eq!(items, expected);
-assert_eq!(cached, expected);
+        assert_eq!(cached, expected);
     }
 }
