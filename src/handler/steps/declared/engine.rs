@@ -5,7 +5,6 @@
 //! handler drops a step in such a turn, every replay drops that step in the same turn.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::encoding::FatalMistake;
 use meshwork_protocol::flow::bounds::DROPPED_TRY_GRACE;
 use meshwork_protocol::flow::{Fault, FlowStop, StepError};
+use meshwork_protocol::sorted::SortedMap;
 use tokio::task::coop::unconstrained;
 
 use super::requests::{AnyResult, REQUESTS, Request, Requests, Role, erase, restore};
@@ -89,7 +89,7 @@ struct Engine<'a> {
     tasks: Tasks,
     /// The steps that the handler has dropped, but that are still finishing a try or a store write.
     /// Queued steps wait until this is empty.
-    finishing: HashMap<Arc<str>, Role>,
+    finishing: SortedMap<Arc<str>, Role>,
     /// The steps that the handler dropped after an outside event, such as a timeout, and a timer
     /// for the grace period in which they can finish.
     grace: Option<(Vec<Arc<str>>, LocalBoxFuture<'static, ()>)>,
@@ -116,7 +116,7 @@ impl<'a> Engine<'a> {
             requests,
             queued: Vec::new(),
             tasks: Tasks::default(),
-            finishing: HashMap::new(),
+            finishing: SortedMap::new(),
             grace: None,
             stall: None,
             flush: None,
@@ -213,8 +213,8 @@ impl<'a> Engine<'a> {
             self.queued.append(new);
             let has_returned = self.handler.is_none();
             if has_returned || *is_continuing {
-                let ended = open.extract_if(|_, it| has_returned || it.role == Role::Wait);
-                dropped.extend(ended.map(|(name, it)| (name, it.role)));
+                let ended = open.take_if(|_, it| has_returned || it.role == Role::Wait);
+                dropped.extend(ended.into_iter().map(|(name, it)| (name, it.role)));
             }
         }
         for (name, role) in dropped {

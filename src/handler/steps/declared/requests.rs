@@ -2,13 +2,13 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use futures_util::future::LocalBoxFuture;
+use meshwork_protocol::sorted::SortedMap;
 
 use crate::handler::steps::running::refusal;
 use crate::handler::steps::state::flow;
@@ -55,7 +55,7 @@ pub(super) struct Request {
 /// The state that the engine shares with the futures in the handler.
 #[derive(Default)]
 pub(super) struct Requests {
-    pub(super) open: HashMap<Arc<str>, OpenStep>,
+    pub(super) open: SortedMap<Arc<str>, OpenStep>,
     /// The steps that the handler has requested in its current turn.
     pub(super) new: Vec<Request>,
     /// The open steps that the handler has dropped in its current turn.

@@ -2,13 +2,14 @@
 //!
 //! Unlike `FuturesUnordered`, this set lets its owner act between any two polls, and remove a future.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
+use meshwork_protocol::sorted::SortedMap;
 
 use super::requests::AnyResult;
 
@@ -20,22 +21,43 @@ struct Woken {
 
 struct TaskWaker {
     name: Arc<str>,
-    is_queued: AtomicBool,
+    is_woken: AtomicBool,
+    is_polled: AtomicBool,
     woken: Arc<Woken>,
+}
+
+impl TaskWaker {
+    /// Polls the task. A wake-up during the poll takes effect afterwards, and only if the task is
+    /// still pending. Otherwise each finished write would cost the flow a further poll, because a
+    /// shared future also wakes the task that completes it.
+    fn poll(self: &Arc<Self>, future: &mut LocalBoxFuture<'static, AnyResult>) -> Poll<AnyResult> {
+        self.is_polled.store(true, Ordering::SeqCst);
+        self.is_woken.store(false, Ordering::SeqCst);
+        let polled = future.as_mut().poll(&mut Context::from_waker(&self.clone().into()));
+        self.is_polled.store(false, Ordering::SeqCst);
+        if polled.is_pending() && self.is_woken.load(Ordering::SeqCst) {
+            self.queue();
+        }
+        polled
+    }
+
+    fn queue(&self) {
+        self.woken.names.lock().unwrap_or_else(PoisonError::into_inner).push(self.name.clone());
+        self.woken.owner.wake();
+    }
 }
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        if !self.is_queued.swap(true, Ordering::SeqCst) {
-            self.woken.names.lock().unwrap_or_else(PoisonError::into_inner).push(self.name.clone());
-            self.woken.owner.wake();
+        if !self.is_woken.swap(true, Ordering::SeqCst) && !self.is_polled.load(Ordering::SeqCst) {
+            self.queue();
         }
     }
 }
 
 #[derive(Default)]
 pub(super) struct Tasks {
-    all: HashMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
+    all: SortedMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
     woken: Arc<Woken>,
     /// The tasks that the current round has yet to poll.
     round: VecDeque<Arc<str>>,
@@ -56,8 +78,12 @@ impl Tasks {
 
     /// Adds a task to the set and to the current round.
     pub(super) fn insert(&mut self, name: Arc<str>, future: LocalBoxFuture<'static, AnyResult>) {
-        let waker =
-            TaskWaker { name: name.clone(), is_queued: true.into(), woken: self.woken.clone() };
+        let waker = TaskWaker {
+            name: name.clone(),
+            is_woken: true.into(),
+            is_polled: false.into(),
+            woken: self.woken.clone(),
+        };
         self.all.insert(name.clone(), (future, waker.into()));
         self.round.push_back(name);
     }
@@ -79,8 +105,7 @@ impl Tasks {
         loop {
             let name = self.round.pop_front()?;
             let Some((future, waker)) = self.all.get_mut(&name) else { continue };
-            waker.is_queued.store(false, Ordering::SeqCst);
-            let polled = future.as_mut().poll(&mut Context::from_waker(&waker.clone().into()));
+            let polled = waker.poll(future);
             if polled.is_ready() {
                 self.all.remove(&name);
             }
