@@ -18,20 +18,20 @@ use crate::runtime::clock::unix_ms;
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
-pub struct Extensions(Arc<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+pub struct Extensions(Arc<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Extensions {
     /// Creates the extensions from `values`.
     pub fn new(values: HashMap<TypeId, Arc<dyn Any + Send + Sync>>) -> Self {
-        Self(Arc::new(values))
+        Self(Arc::new(values.into_iter().collect()))
     }
 
     /// Returns a copy that also contains `value`.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(&self, value: T) -> Self {
-        let mut values = HashMap::clone(&self.0);
+        let mut values = SortedMap::clone(&self.0);
         values.insert(TypeId::of::<T>(), Arc::new(value));
-        Self::new(values)
+        Self(Arc::new(values))
     }
 
     /// Returns `true` if there is a value of this type.

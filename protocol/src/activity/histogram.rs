@@ -19,8 +19,8 @@ const DECADE: [u64; 10] = [10, 12, 16, 20, 25, 32, 40, 50, 60, 80];
 /// Returns the upper bound of the bucket that `us` falls into.
 fn bound_of(us: u64) -> u64 {
     let scale = 10_u64.pow(us.max(10).ilog10() - 1);
-    let mut bounds = DECADE.into_iter().map(|step| step.saturating_mul(scale));
-    bounds.find(|bound| us <= *bound).unwrap_or(scale.saturating_mul(100))
+    let steps = us.div_ceil(scale);
+    DECADE.into_iter().find(|step| steps <= *step).unwrap_or(100).saturating_mul(scale)
 }
 
 /// A histogram of durations.

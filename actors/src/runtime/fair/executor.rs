@@ -2,7 +2,7 @@
 //! weight.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::hash::Hash;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use meshwork_protocol::fair::bounds::{TENANT_QUANTUM, TENANTS_IDLE_MAX};
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::sorted::SortedMap;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, SliceOutcome, Streak, defer};
@@ -126,7 +127,7 @@ pub struct FairExecutor<K = Tenant> {
 struct Spawned<K> {
     futures: Vec<(K, BoxedFuture)>,
     /// The number of unfinished futures per tenant, including those in `futures`.
-    counts: HashMap<K, usize>,
+    counts: SortedMap<K, usize>,
     count: usize,
     tenant_max: usize,
     max: usize,
@@ -154,7 +155,7 @@ impl<K: TenantKey> FairExecutor<K> {
     pub fn with_ledger(options: ExecutorOptions<K>, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
         let spawned = Rc::new(RefCell::new(Spawned {
             futures: Vec::new(),
-            counts: HashMap::new(),
+            counts: SortedMap::new(),
             count: 0,
             tenant_max: options.tenant_max,
             max: options.max,
@@ -163,7 +164,7 @@ impl<K: TenantKey> FairExecutor<K> {
         }));
         spawn(ExecutorTask {
             futures: FutureSet::new(true),
-            queues: HashMap::new(),
+            queues: SortedMap::new(),
             round: RoundRobin::new(options.quantum),
             woken: VecDeque::new(),
             spawned: Rc::downgrade(&spawned),
@@ -280,7 +281,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 struct ExecutorTask<K> {
     futures: FutureSet<BoxedFuture, K>,
     /// The run queues of tenants that have woken futures or unflushed usage.
-    queues: HashMap<K, RunQueue<K>>,
+    queues: SortedMap<K, RunQueue<K>>,
     round: RoundRobin<K>,
     woken: VecDeque<Arc<FutureWaker<K>>>,
     spawned: Weak<RefCell<Spawned<K>>>,

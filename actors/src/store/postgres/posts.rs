@@ -61,9 +61,12 @@ struct StepRow<'a> {
     token: i64,
     name: &'a str,
     result: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     sleep_ms: Option<i64>,
     ran_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     awaits: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     room: Option<usize>,
     renews_attempts: bool,
     declares: bool,
@@ -73,6 +76,7 @@ struct StepRow<'a> {
     forgets: Vec<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     withdraws: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     tie: Option<ChildKind>,
     #[serde(flatten)]
     jobs: Option<AddedJobs<'a>>,
