@@ -14,8 +14,7 @@ pub fn build_both(commit: &str, folder: &str, name: &str) -> [PathBuf; 2] {
     let old = root.join("target/releases").join(commit);
     export(root, commit, &old);
     add_program(root, &old, folder, name);
-    // This tree is built without `-p`, which would select fewer features and force a rebuild.
-    [build(&old, &["-p", "meshwork-benches"], name), build(root, &[], name)]
+    [build(&old, name), build(root, name)]
 }
 
 /// Runs a command, asserts that it succeeds, and returns its output.
@@ -53,11 +52,12 @@ fn add_program(root: &Path, tree: &Path, folder: &str, name: &str) {
     }
 }
 
-fn build(tree: &Path, packages: &[&str], name: &str) -> PathBuf {
+fn build(tree: &Path, name: &str) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     // With a shared target folder, cargo would confuse the crates of the two trees.
     cargo.current_dir(tree).arg("bench").arg("--target-dir").arg(tree.join("target"));
-    cargo.args(packages).args(["--bench", name, "--no-run"]);
+    // Both trees get the features that the benchmarks need, and not those of the binary.
+    cargo.args(["-p", "meshwork-benches", "--bench", name, "--no-run"]);
     // Remove the variables that cargo has set for this benchmark. Build scripts watch some of them,
     // and would run again if the nested cargo inherited them.
     for (name, _) in std::env::vars_os() {
