@@ -32,6 +32,7 @@ mod registration;
 mod relay;
 mod released;
 mod schema;
+mod split;
 mod steps;
 mod store;
 mod transactions;

@@ -113,3 +113,29 @@ impl Tasks {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+    use crate::handler::steps::flag_waker::FlagWaker;
+
+    #[test]
+    fn task_that_wakes_itself_wakes_the_owner_only_if_it_is_still_pending() {
+        let (mut tasks, owner, mut polls) = (Tasks::default(), FlagWaker::new(), 0);
+        let task = poll_fn(move |task| {
+            task.waker().wake_by_ref();
+            polls += 1;
+            if polls < 3 { Poll::Pending } else { Poll::Ready(Ok(Box::new(()) as _)) }
+        });
+        tasks.insert("step".into(), Box::pin(task));
+        for is_last in [false, false, true] {
+            owner.reset();
+            tasks.begin_round(&owner.clone().into());
+            assert_eq!(tasks.poll_next().map(|(_, polled)| polled.is_ready()), Some(is_last));
+            assert!(tasks.poll_next().is_none(), "a round polls each task once");
+            assert_eq!(owner.is_woken(), !is_last);
+        }
+    }
+}
