@@ -41,7 +41,8 @@ use crate::runtime::traces;
 /// | The arguments exceed 1 MiB. | The job is rejected with [`EnqueueError::ArgumentsTooLarge`]. |
 /// | The handler returns an error. | The job is retried. By default it has 5 attempts, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
 /// | An attempt times out (after 15 minutes by default). | The handler is dropped at its next `.await`, and the job is retried. |
-/// | The handler panics, the arguments cannot be deserialized, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
+/// | The handler panics, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
+/// | The arguments cannot be deserialized. | The job is left to other nodes for a time, in case they run another release. It is then dead. |
 /// | The node crashes. | The job is retried after the node's lease expires (15 s by default). It is dead after 3 crashes (`crash_budget`) during which it was the only running job. |
 /// | The node shuts down before the handler returns. | The job runs again, and the interrupted attempt does not count. |
 ///
@@ -261,7 +262,8 @@ impl<J: Job> Enqueue<J> {
 
     /// Delays the job's start by `delay`, measured from when the job is accepted.
     ///
-    /// The delay is rounded down to milliseconds. Changes to the wall-clock time do not affect it.
+    /// The delay is rounded down to milliseconds. It is measured by the store's monotonic clock.
+    /// PostgreSQL has none, so setting its server's clock moves the job's start.
     #[must_use]
     pub fn run_after(self, delay: Duration) -> Self {
         self.set(|request| request.due = after(delay))
