@@ -355,7 +355,7 @@ mod tests {
             &[("b", &["archive"]), ("c", &["archive", "x"]), ("d", &["digest"])];
         set_peers(&mut it, others);
         let places: Vec<NodeId> = (0..20).map(|_| it.place(&archive)).collect();
-        assert_eq!(places.iter().collect::<SortedSet<_>>(), [&node("b"), &node("c")].into());
+        assert_eq!(places.iter().cloned().collect::<SortedSet<_>>(), [node("b"), node("c")].into());
         let mut again = placement(7);
         assert_eq!(again.place(&archive), node("a"));
         set_peers(&mut again, others);

@@ -36,7 +36,8 @@ fn assert_same_reads(ours: &SortedMap<usize, u64>, std: &BTreeMap<usize, u64>, r
 #[test]
 fn every_entry_is_dropped() {
     let value = Rc::new(());
-    let ways: [fn(SortedMap<usize, Rc<()>>); 4] =
+    type Map = SortedMap<usize, Rc<()>>;
+    let ways: [fn(Map); 4] =
         [drop, |map| drop(map.clone()), |mut map| map.clear(), |map| drop(map.into_iter().next())];
     for len in [0, 1, KEYS] {
         for consume in ways {

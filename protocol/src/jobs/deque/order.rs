@@ -1010,7 +1010,7 @@ mod tests {
             let mut interleaved = Vec::new();
             for e in jobs {
                 let level = (e.owned, Reverse(e.job.spec.priority));
-                let nth = before.entry((level, &e.job.spec.tenant)).or_default();
+                let nth = before.entry((level, e.job.spec.tenant.clone())).or_default();
                 interleaved.push((level, *nth, e.queued_at, e.job.spec.id));
                 *nth += 1;
             }
