@@ -39,7 +39,7 @@ pub struct InsertPlan {
     /// The generation of this node that inserts the job. The caller sets it when it sends the
     /// insert.
     pub generation: Generation,
-    pub(super) accepted_at: Instant,
+    pub(in crate::jobs::deque) accepted_at: Instant,
     /// The time until the job is due.
     pub(super) due_in: Duration,
     pub(super) epoch: u64,
