@@ -146,6 +146,13 @@ impl Tenant {
     pub fn default_tenant() -> Self {
         Self(Arc::from("default"))
     }
+
+    /// Creates a tenant for internal bookkeeping. `text` must contain a space, so that it differs
+    /// from every user's tenant.
+    pub(crate) fn reserved(text: &str) -> Self {
+        debug_assert!(check_name(text).is_err());
+        Self(Arc::from(text))
+    }
 }
 
 impl QueueName {

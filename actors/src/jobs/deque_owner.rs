@@ -52,6 +52,7 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::SortedSet;
+use meshwork_protocol::store::fair_queue::joint_account;
 use meshwork_protocol::store::{
     Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
 };
@@ -323,7 +324,8 @@ impl Carrier for DequeOwner {
                 let read = self.read_unserved(Unserved { by, known });
                 answer(ctx, async { Input::Unserved(read.await.ok()) });
             }
-            Effect::Release(request) => store.release.tell(request),
+            // Releases use the account of claims, so that a later claim sees them.
+            Effect::Release(request) => store.release.tell_for(joint_account(), request),
             Effect::FindWork { space } => match find_work {
                 Some(find_work) => find_work.do_send(FindWork { space }),
                 None => ctx.notify(Answered(Input::Release(space))),

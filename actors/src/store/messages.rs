@@ -117,7 +117,12 @@ impl<R: StoreRequest> StoreRecipient<R> {
 
     /// Sends `request` and discards the reply.
     pub fn tell(&self, request: R) {
-        self.0.tell(request.into_any());
+        self.0.tell(None, request.into_any());
+    }
+
+    /// Like [`call_for`](Self::call_for), but discards the reply.
+    pub fn tell_for(&self, tenant: Tenant, request: R) {
+        self.0.tell(Some(tenant), request.into_any());
     }
 }
 
@@ -137,7 +142,7 @@ impl<R> fmt::Debug for StoreRecipient<R> {
 trait Destination: Send + Sync {
     fn call(&self, tenant: Option<Tenant>, request: AnyRequest) -> PendingReply;
 
-    fn tell(&self, request: AnyRequest);
+    fn tell(&self, tenant: Option<Tenant>, request: AnyRequest);
 
     fn boxed_clone(&self) -> Box<dyn Destination>;
 }
@@ -161,8 +166,8 @@ impl Destination for Recipient<AnyCall> {
         }))
     }
 
-    fn tell(&self, request: AnyRequest) {
-        self.do_send(AnyCall { request, tenant: None, caller: None });
+    fn tell(&self, tenant: Option<Tenant>, request: AnyRequest) {
+        self.do_send(AnyCall { request, tenant, caller: None });
     }
 
     #[inline(never)]
@@ -179,7 +184,7 @@ impl<R: StoreRequest> Destination for Recipient<Call<R>> {
         }))
     }
 
-    fn tell(&self, request: AnyRequest) {
+    fn tell(&self, _: Option<Tenant>, request: AnyRequest) {
         self.do_send(Call(R::from_any(request)));
     }
 

@@ -10,6 +10,9 @@
 //! - Every second batch is reserved for *quiet* tenants, if any wait beside a backlog. A tenant is
 //!   quiet if it has at most [`QUIET_UNITS_MAX`] units queued.
 //!
+//! Requests that serve several tenants, such as claims, can name the [`joint_account`] as their
+//! tenant. They then get a share of their own, instead of waiting for another tenant's backlog.
+//!
 //! Invariants: a tenant's requests keep their order. A request without a tenant never overtakes an
 //! earlier one.
 
@@ -26,6 +29,8 @@ pub const QUIET_UNITS_MAX: usize = 16;
 /// A queue of more units than this is a backlog. A shorter one keeps its order, and is not
 /// worth an additional commit.
 const BACKLOG_UNITS: usize = 3 * QUIET_UNITS_MAX;
+
+const JOINT_ACCOUNT: &str = "several tenants";
 
 /// The requests that wait for one connection.
 #[derive(Debug)]
@@ -61,7 +66,9 @@ impl QueueAccounts {
         self.units += units;
         let mut end = last_end + units as u64;
         if let Some(tenant) = &tenant {
-            self.contention.note(now, tenant);
+            if tenant.as_str() != JOINT_ACCOUNT {
+                self.contention.note(now, tenant);
+            }
             let (queued, own_end) = self.tenants.entry(tenant.clone()).or_default();
             if has_backlog && self.contention.is_shared(now) {
                 end = self.served.max(*own_end) + units as u64;
@@ -117,7 +124,7 @@ impl<T> FairQueue<T> {
         self.accounts.is_quiet(tenant, units)
     }
 
-    /// Queues a request. `tenant` is `None` if the request serves several tenants or none.
+    /// Queues a request. If `tenant` is `None`, the request runs after all earlier ones.
     pub fn push(&mut self, now: Instant, tenant: Option<Tenant>, units: usize, request: T) {
         let last_end = self.waiting.back().map_or(self.accounts.served, |(last, _)| last.end);
         let charge = self.accounts.add(now, tenant, units.max(1), last_end);
@@ -166,6 +173,17 @@ impl<T> FairQueue<T> {
         self.accounts.remove(charge);
         Some(request)
     }
+}
+
+/// Returns the stand-in tenant for requests that serve several tenants. Such a request may overtake
+/// the earlier requests of those tenants, so it must not depend on one that is unanswered.
+pub fn joint_account() -> Tenant {
+    Tenant::reserved(JOINT_ACCOUNT)
+}
+
+/// Returns the [`sole_tenant`] of a request's parts, or else the [`joint_account`].
+pub fn account_of<'a>(tenants: impl IntoIterator<Item = &'a Tenant>) -> Tenant {
+    sole_tenant(tenants).unwrap_or_else(joint_account)
 }
 
 /// Returns the tenant that all parts of a request belong to, if there is one.

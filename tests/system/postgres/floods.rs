@@ -23,6 +23,7 @@ enum Work {
     Output,
     LargeResult,
     Arguments(String),
+    Line,
 }
 
 impl Job for Work {
@@ -47,6 +48,7 @@ async fn work(job: Work, cx: FlowContext) -> Result<String, JobError> {
             })
             .await?;
         }
+        Work::Line => cx.step("line", async |step| step.emit(&"x").await).await?,
         Work::LargeResult => return Ok("x".repeat(200_000)),
     }
     Ok(String::new())
@@ -198,6 +200,31 @@ async fn quiet_job_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
     assert!(units_ahead(writes, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
+}
+
+/// A delayed job is not claimed by its insert, like one from SQL, a retry or a suspended flow. It
+/// takes one more commit.
+#[actix::test]
+async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        let job = Enqueue::new(&Work::Nothing).tenant("quiet");
+        node.call(job.run_after(Duration::from_millis(1))).await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + BATCH);
+}
+
+/// The node writes the output of both quiet tenants in one request. With their steps, that makes
+/// two more commits.
+#[actix::test]
+async fn two_quiet_tenants_with_output_wait_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        join_all(["quiet", "calm"].map(|tenant| job(node, tenant, Work::Line))).await;
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + 2 * BATCH);
 }
 
 #[actix::test]

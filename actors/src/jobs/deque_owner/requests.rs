@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::jobs::deque::Input;
 use meshwork_protocol::jobs::executor::CompletionBatch;
+use meshwork_protocol::store::fair_queue::joint_account;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
@@ -62,7 +63,7 @@ impl StoreRecipients {
     ) -> impl Future<Output = Input> + use<> {
         let (asked, request) = (Clock.now(), ClaimAndReport(request));
         let claim = match after.map(CompletionBatch::into_request) {
-            None => self.claim.call(request).left_future(),
+            None => self.claim.call_for(Some(joint_account()), request).left_future(),
             Some((receipt, finish)) => {
                 let finished = finished.clone();
                 let both = self.finish_and_claim.call(FinishAndClaim(finish, request));

@@ -46,6 +46,26 @@ fn quiet_tenant_gets_every_second_batch_while_other_tenants_flood_the_queue() {
 }
 
 #[test]
+fn joint_requests_overtake_a_backlog_in_their_own_order() {
+    let mut it = Queue::default();
+    push(&mut it, 2, 1, 1);
+    assert_eq!(it.take(NOW, usize::MAX), [2]);
+    push(&mut it, 1, 30, 100);
+    it.push(NOW, Some(joint_account()), 40, 98);
+    it.push(NOW, Some(joint_account()), 1, 99);
+    assert_eq!(it.take(NOW, usize::MAX), [98, 99]);
+}
+
+#[test]
+fn joint_account_does_not_count_as_a_second_tenant() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 1_000, 1);
+    it.push(NOW, Some(joint_account()), 1, 99);
+    let batch = it.take(NOW, usize::MAX);
+    assert_eq!((batch.len(), batch.last()), (1_001, Some(&99)));
+}
+
+#[test]
 fn endless_stream_of_quiet_tenants_starves_no_large_request() {
     let mut it = Queue::default();
     push(&mut it, 1, 1, 1_000);
