@@ -3,6 +3,7 @@
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::sorted::SortedMap;
+use meshwork_protocol::store::fair_queue::joint_account;
 use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
@@ -46,7 +47,9 @@ impl Admin<'_> {
 
     async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {
         let to = post.to.clone();
-        let posted = self.store.signal.call_for(to.tenant().cloned(), post).await?;
+        // A job's id does not reveal its tenant.
+        let account = to.tenant().cloned().unwrap_or_else(joint_account);
+        let posted = self.store.signal.call_for(Some(account), post).await?;
         let job = SignalError::check(posted, &to)?;
         self.wake();
         Ok(job)

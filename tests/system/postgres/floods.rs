@@ -215,6 +215,36 @@ async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + BATCH);
 }
 
+/// The result of a serial job travels with a claim.
+#[actix::test]
+async fn quiet_serial_job_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        node.call(Enqueue::new(&Work::Nothing).tenant("quiet").serial("key")).await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + BATCH);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Ping;
+
+impl Signal for Ping {
+    const NAME: &'static str = "ping";
+}
+
+#[actix::test]
+async fn signal_to_a_quiet_job_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        let job = Enqueue::new(&Work::Nothing).tenant("quiet").run_after(Duration::from_hours(1));
+        let ticket = node.enqueue(job).await.unwrap();
+        node.signal(SendSignal::new(&ticket, &Ping)).await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB);
+}
+
 /// The node writes the output of both quiet tenants in one request. With their steps, that makes
 /// two more commits.
 #[actix::test]

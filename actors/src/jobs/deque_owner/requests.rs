@@ -62,11 +62,12 @@ impl StoreRecipients {
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Input> + use<> {
         let (asked, request) = (Clock.now(), ClaimAndReport(request));
+        let account = after.as_ref().is_none_or(CompletionBatch::may_overtake).then(joint_account);
         let claim = match after.map(CompletionBatch::into_request) {
-            None => self.claim.call_for(Some(joint_account()), request).left_future(),
+            None => self.claim.call_for(account, request).left_future(),
             Some((receipt, finish)) => {
                 let finished = finished.clone();
-                let both = self.finish_and_claim.call(FinishAndClaim(finish, request));
+                let both = self.finish_and_claim.call_for(account, FinishAndClaim(finish, request));
                 let claim = both.map(move |both| {
                     let (answer, claimed) = both.unwrap_or_else(|e| (Err(e.clone()), Err(e)));
                     finished.do_send(Finished { receipt, answer });

@@ -78,6 +78,13 @@ impl CompletionBatch {
         self.ended.iter().map(|(_, disposition)| disposition.units()).sum()
     }
 
+    /// Returns `true` if the store may record the completions ahead of their tenants' earlier
+    /// requests. A successful attempt has awaited its writes, but an aborted one may have left a
+    /// step in the queue.
+    pub fn may_overtake(&self) -> bool {
+        self.ended.iter().all(|(_, disposition)| matches!(disposition, Disposition::Succeeded(_)))
+    }
+
     /// Adds later completions.
     pub fn append(&mut self, mut later: Self) {
         self.serials.append(&mut later.serials);
