@@ -22,7 +22,8 @@ lines (line) AS (
         -- PostgreSQL 13 has no such column.
         'compression=' || nullif(to_json(a) ->> 'attcompression', ''),
         'statistics=' || nullif(a.attstattarget, -1),
-        a.attoptions
+        -- Some servers, such as Debian's 15.20, add this option to every column, with a different value for each table.
+        (SELECT array_agg(option) FROM unnest(a.attoptions) option WHERE NOT starts_with(option, 'pg_attver='))
     )
     FROM tables t JOIN pg_attribute a ON a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped
     LEFT JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (t.oid, a.attnum)
