@@ -29,6 +29,10 @@ use crate::runtime::work::is_in_handler;
 /// enough for the actor states of several full commits.
 const ANNOUNCE_QUEUE_BYTES: usize = 16 << 20;
 
+/// The hub handles about this many bytes of messages at a time, because jobs and actor calls wait
+/// for its thread meanwhile. A batch of small messages also fits into one frame of the courier.
+const COMMAND_BATCH_BYTES: usize = 48 << 10;
+
 /// The number of events that consume one unit of tokio's cooperative budget. A task has 128 units,
 /// so a subscriber yields within 1,024 events.
 const EVENTS_PER_UNIT: usize = 8;
@@ -41,6 +45,15 @@ pub(super) enum HubCommand {
     Publish(Subject, LivePayload, QuotaGuard),
     Forward(Subject, LivePayload, QuotaGuard, oneshot::Sender<bool>),
     Close(oneshot::Sender<()>),
+}
+
+impl HubCommand {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Publish(_, message, _) | Self::Forward(_, message, ..) => message.weight(),
+            Self::Subscribe(..) | Self::Unsubscribe(_) | Self::Close(_) => 0,
+        }
+    }
 }
 
 /// The subjects that have subscribers.
@@ -315,9 +328,16 @@ pub struct HubCommands {
 
 impl HubCommands {
     pub(super) fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<CommandBatch>> {
-        let mut batch = Vec::new();
-        let count = ready!(self.receiver.poll_recv_many(task, &mut batch, FRAME_ITEMS_MAX));
-        Poll::Ready((count > 0).then_some(CommandBatch(batch)))
+        let Some(first) = ready!(self.receiver.poll_recv(task)) else { return Poll::Ready(None) };
+        let (mut bytes, mut batch) = (first.bytes(), vec![first]);
+        while batch.len() < FRAME_ITEMS_MAX
+            && bytes < COMMAND_BATCH_BYTES
+            && let Ok(command) = self.receiver.try_recv()
+        {
+            bytes += command.bytes();
+            batch.push(command);
+        }
+        Poll::Ready(Some(CommandBatch(batch)))
     }
 }
 

@@ -6,7 +6,7 @@ use meshwork_protocol::wire::parcel::ParcelService;
 
 /// Sends payloads to a service on another node.
 ///
-/// The payloads arrive at most once, and in order. If a payload may have been lost, the sending
+/// A service's payloads arrive at most once, and in order. If a payload may have been lost, the sending
 /// service receives [`LinkLost`]. For payloads that were certainly never sent, the service receives
 /// [`Unsent`] instead, provided that it handles that message.
 #[derive(Debug, Message)]

@@ -39,9 +39,13 @@ const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
 const ENTRY_BYTES: usize = 64;
 
 /// The payloads that wait to be sent to one peer.
+///
+/// Each service's payloads keep their order. The services send in rotation, so that a backlog of
+/// topic messages delays a call to an actor by at most one frame or one payload.
 #[derive(Debug, Default)]
 pub struct ParcelOutbox {
-    queue: VecDeque<(ParcelService, Vec<u8>)>,
+    /// The services that have payloads, starting with the one that sends next.
+    queues: VecDeque<(ParcelService, VecDeque<Vec<u8>>)>,
     /// How many bytes of the first queued payload were already sent in earlier frames.
     offset: usize,
     bytes: usize,
@@ -57,7 +61,10 @@ impl ParcelOutbox {
             let bytes = self.bytes + payload.len() + ENTRY_BYTES;
             if payload.len() <= PARCEL_BYTES_MAX && bytes <= PARCEL_QUEUE_BYTES_MAX {
                 self.bytes = bytes;
-                self.queue.push_back((service, payload));
+                match self.queues.iter_mut().find(|(other, _)| *other == service) {
+                    Some((_, queue)) => queue.push_back(payload),
+                    None => self.queues.push_back((service, VecDeque::from([payload]))),
+                }
             } else {
                 refused.push(payload);
             }
@@ -68,16 +75,12 @@ impl ParcelOutbox {
     /// Returns the payloads that have not been completely put into frames. The peer cannot have
     /// received them.
     pub fn into_unsent(self) -> SortedMap<ParcelService, Vec<Vec<u8>>> {
-        let mut unsent = SortedMap::<ParcelService, Vec<Vec<u8>>>::new();
-        for (service, payload) in self.queue {
-            unsent.entry(service).or_default().push(payload);
-        }
-        unsent
+        self.queues.into_iter().map(|(service, queue)| (service, queue.into())).collect()
     }
 
     /// Returns whether no payload is queued.
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.queues.is_empty()
     }
 
     /// Returns whether no payload is partly sent, so that closing the stream now would not truncate
@@ -93,7 +96,8 @@ impl ParcelOutbox {
     pub fn take_frame(&mut self) -> Vec<ParcelPiece> {
         let (mut pieces, mut room) = (Vec::new(), PARCEL_FRAME_BYTES);
         while pieces.len() < PARCEL_PIECES_MAX
-            && let Some((service, payload)) = self.queue.front_mut()
+            && let Some((service, queue)) = self.queues.front_mut()
+            && let Some(payload) = queue.front_mut()
         {
             let (service, rest) = (*service, &payload[self.offset..]);
             if rest.len() > room {
@@ -111,7 +115,15 @@ impl ParcelOutbox {
             self.bytes -= payload.len() + ENTRY_BYTES;
             payload.drain(..std::mem::take(&mut self.offset));
             pieces.push(ParcelPiece { service, is_last: true, bytes: std::mem::take(payload) });
-            self.queue.pop_front();
+            queue.pop_front();
+            if queue.is_empty() {
+                self.queues.pop_front();
+            }
+        }
+        let has_sent =
+            |service| pieces.last().is_some_and(|it| it.service == service && it.is_last);
+        if self.queues.front().is_some_and(|(service, _)| has_sent(*service)) {
+            self.queues.rotate_left(1);
         }
         pieces
     }
@@ -243,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_of_any_size_arrive_whole_and_in_order() {
+    fn payloads_of_any_size_arrive_whole_and_in_the_order_of_their_service() {
         let sizes = [0, 1, 300, PARCEL_FRAME_BYTES, PARCEL_FRAME_BYTES + 1, 3 * PARCEL_FRAME_BYTES];
         for seed in 0..20 {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -266,7 +278,23 @@ mod tests {
                 }
                 assert_eq!(outbox.is_between_payloads(), inbox.partial.is_none(), "seed {seed}");
             }
+            sent.sort_by_key(|(service, _)| *service);
+            received.sort_by_key(|(service, _)| *service);
             assert!(sent == received && outbox.bytes == 0, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn backlog_of_one_service_delays_another_by_one_frame_or_one_payload() {
+        for (bytes, frames) in [(1_000, 2), (PARCEL_FRAME_BYTES, 2), (3 * PARCEL_FRAME_BYTES, 4)] {
+            let mut outbox = ParcelOutbox::default();
+            let backlog = vec![vec![0; bytes]; 20 * PARCEL_FRAME_BYTES / bytes];
+            assert!(outbox.push(ParcelService::Live, backlog).is_empty());
+            for _ in 0..3 {
+                assert!(outbox.push(ParcelService::Actors, vec![vec![1]; 10]).is_empty());
+                let pieces = (0..frames).flat_map(|_| outbox.take_frame());
+                assert_eq!(pieces.filter(|it| it.service == ParcelService::Actors).count(), 10);
+            }
         }
     }
 
