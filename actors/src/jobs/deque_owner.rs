@@ -52,7 +52,7 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::SortedSet;
-use meshwork_protocol::store::fair_queue::joint_account;
+use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{
     Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
 };
@@ -325,7 +325,7 @@ impl Carrier for DequeOwner {
                 answer(ctx, async { Input::Unserved(read.await.ok()) });
             }
             // Releases use the account of claims, so that a later claim sees them.
-            Effect::Release(request) => store.release.tell_for(joint_account(), request),
+            Effect::Release(request) => store.release.tell_for(joint_tenant(), request),
             Effect::FindWork { space } => match find_work {
                 Some(find_work) => find_work.do_send(FindWork { space }),
                 None => ctx.notify(Answered(Input::Release(space))),

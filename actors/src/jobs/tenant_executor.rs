@@ -30,7 +30,7 @@ use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::sorted::SortedSet;
-use meshwork_protocol::store::fair_queue::joint_account;
+use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
@@ -320,8 +320,7 @@ impl Carrier for TenantExecutor {
             Effect::RequestFlush => ctx.notify(Answered(vec![Input::Flush])),
             Effect::Start { serials, generation, claims } => {
                 let start = Start { owner: self.owner(generation), claims };
-                let tenant =
-                    self.driver.machine().tenant_of(&serials).unwrap_or_else(joint_account);
+                let tenant = self.driver.machine().tenant_of(&serials).unwrap_or_else(joint_tenant);
                 let (start, me) =
                     (self.recipients.store.start.call_for(Some(tenant), start), ctx.address());
                 let is_ordered = !self.driver.machine().are_urgent(&serials);
@@ -457,7 +456,7 @@ impl Carrier for TenantExecutor {
             Effect::Release { claim, generation } => {
                 tracing::debug!(job = %claim.job, "releasing a job that this node will not start");
                 let (owner, claims) = (self.owner(generation), vec![claim]);
-                self.recipients.store.release.tell_for(joint_account(), Release { owner, claims });
+                self.recipients.store.release.tell_for(joint_tenant(), Release { owner, claims });
             }
             Effect::Idle => {
                 for waiter in self.idle_waiters.drain(..) {

@@ -11,7 +11,7 @@ use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
-use meshwork_protocol::store::fair_queue::account_of;
+use meshwork_protocol::store::fair_queue::tenant_or_joint;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_protocol::time;
@@ -241,7 +241,7 @@ async fn append(
         if bytes >= SHARED_BATCH_UNITS * 1_024 || last + 1 == write.chunks.len() {
             let outputs = due.range(first..=last).flat_map(|it| &it.0);
             let part = AppendOutput { chunks: write.chunks[first..=last].to_vec() };
-            replies.push(store.call_for(Some(account_of(outputs.map(|it| &it.tenant))), part));
+            replies.push(store.call_for(Some(tenant_or_joint(outputs.map(|it| &it.tenant))), part));
             (first, bytes) = (last + 1, 0);
         }
     }

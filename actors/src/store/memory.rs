@@ -6,9 +6,9 @@
 
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::nudge::Nudge;
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreTime};
 use tokio::sync::mpsc;
 
@@ -103,7 +103,7 @@ where
     fn serve(
         &mut self,
         request: R,
-        _: Option<Tenant>,
+        _: Option<Account>,
         caller: Option<Caller<R::Response>>,
         _: &mut Self::Context,
     ) {

@@ -14,6 +14,7 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
@@ -62,7 +63,7 @@ use super::reply::{AnyReply, Caller, PendingReply, ReplyFuture, erase};
 #[rtype(result = "()")]
 pub struct AnyCall {
     request: AnyRequest,
-    tenant: Option<Tenant>,
+    account: Option<Account>,
     caller: Option<oneshot::Sender<AnyReply>>,
 }
 
@@ -72,7 +73,7 @@ pub(super) trait Serve<R: Request>: Actor {
     fn serve(
         &mut self,
         request: R,
-        tenant: Option<Tenant>,
+        account: Option<Account>,
         caller: Option<Caller<R::Response>>,
         ctx: &mut Self::Context,
     );
@@ -107,12 +108,14 @@ impl<R: StoreRequest> StoreRecipient<R> {
     }
 
     /// Like [`call`](Self::call), for a request on behalf of a single `tenant`. A SQL store runs
-    /// the request after that tenant's earlier requests, but possibly ahead of any other request.
+    /// the request after that tenant's earlier requests of the same [class](Request::CLASS), but
+    /// possibly ahead of any other request.
     ///
     /// # Errors
     /// Fails like `call`.
     pub fn call_for(&self, tenant: Option<Tenant>, request: R) -> ReplyFuture<R::Response> {
-        ReplyFuture(self.0.call(tenant, request.into_any()), PhantomData)
+        let account = tenant.map(|tenant| Account { tenant, class: R::CLASS });
+        ReplyFuture(self.0.call(account, request.into_any()), PhantomData)
     }
 
     /// Sends `request` and discards the reply.
@@ -122,7 +125,7 @@ impl<R: StoreRequest> StoreRecipient<R> {
 
     /// Like [`call_for`](Self::call_for), but discards the reply.
     pub fn tell_for(&self, tenant: Tenant, request: R) {
-        self.0.tell(Some(tenant), request.into_any());
+        self.0.tell(Some(Account { tenant, class: R::CLASS }), request.into_any());
     }
 }
 
@@ -140,18 +143,18 @@ impl<R> fmt::Debug for StoreRecipient<R> {
 
 /// The actor behind a [`StoreRecipient`].
 trait Destination: Send + Sync {
-    fn call(&self, tenant: Option<Tenant>, request: AnyRequest) -> PendingReply;
+    fn call(&self, account: Option<Account>, request: AnyRequest) -> PendingReply;
 
-    fn tell(&self, tenant: Option<Tenant>, request: AnyRequest);
+    fn tell(&self, account: Option<Account>, request: AnyRequest);
 
     fn boxed_clone(&self) -> Box<dyn Destination>;
 }
 
 impl Destination for Recipient<AnyCall> {
-    fn call(&self, tenant: Option<Tenant>, request: AnyRequest) -> PendingReply {
+    fn call(&self, account: Option<Account>, request: AnyRequest) -> PendingReply {
         let (caller, reply) = oneshot::channel();
         let Err(SendError::Full(call)) =
-            self.try_send(AnyCall { request, tenant, caller: Some(caller) })
+            self.try_send(AnyCall { request, account, caller: Some(caller) })
         else {
             return PendingReply::Sent(reply);
         };
@@ -166,8 +169,8 @@ impl Destination for Recipient<AnyCall> {
         }))
     }
 
-    fn tell(&self, tenant: Option<Tenant>, request: AnyRequest) {
-        self.do_send(AnyCall { request, tenant, caller: None });
+    fn tell(&self, account: Option<Account>, request: AnyRequest) {
+        self.do_send(AnyCall { request, account, caller: None });
     }
 
     #[inline(never)]
@@ -177,14 +180,14 @@ impl Destination for Recipient<AnyCall> {
 }
 
 impl<R: StoreRequest> Destination for Recipient<Call<R>> {
-    fn call(&self, _: Option<Tenant>, request: AnyRequest) -> PendingReply {
+    fn call(&self, _: Option<Account>, request: AnyRequest) -> PendingReply {
         let reply = self.send(Call(R::from_any(request)));
         PendingReply::Indirect(Box::pin(async {
             erase(reply.await.unwrap_or(Err(StoreError::Stopped)))
         }))
     }
 
-    fn tell(&self, _: Option<Tenant>, request: AnyRequest) {
+    fn tell(&self, _: Option<Account>, request: AnyRequest) {
         self.do_send(Call(R::from_any(request)));
     }
 
@@ -228,13 +231,13 @@ macro_rules! store_handle {
             where
                 S: Actor $(+ Serve<$request>)*,
             {
-                let Self { request, tenant, caller } = self;
+                let Self { request, account, caller } = self;
                 if caller.as_ref().is_some_and(oneshot::Sender::is_closed) {
                     return;
                 }
                 match request {
                     $(AnyRequest::$request(request) => {
-                        Serve::<$request>::serve(store, request, tenant, Caller::of(caller), ctx);
+                        Serve::<$request>::serve(store, request, account, Caller::of(caller), ctx);
                     })*
                 }
             }

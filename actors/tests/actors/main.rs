@@ -7,6 +7,7 @@ mod pass_memory;
 mod pass_snapshot;
 mod passes;
 mod store_app_tables;
+mod store_floods;
 mod store_flows;
 mod store_handle;
 mod store_inbox;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::jobs::bounds::RECORD_AGAIN;
 use crate::store::actors::state::StateKey;
-use crate::store::fair_queue::FairQueue;
+use crate::store::fair_queue::{Account, FairQueue, TrafficClass};
 use crate::store::{StoreError, StoreResult};
 use crate::time::Instant;
 
@@ -48,7 +48,8 @@ impl<T> Default for StoreOutbox<T> {
 impl<T: Clone> StoreOutbox<T> {
     pub(super) fn push(&mut self, now: Instant, key: &StateKey, request: T, units: usize) {
         let request = ActorRequest { key: key.clone(), request };
-        self.waiting.push(now, Some(key.tenant.clone()), units, request);
+        let account = Account { tenant: key.tenant.clone(), class: TrafficClass::Turns };
+        self.waiting.push(now, Some(account), units, request);
     }
 
     /// Returns the next batch of at most `len_max` requests, if it may be sent now.

@@ -1220,8 +1220,15 @@ impl Executor {
             }
         }
         let mut parts = self.parts(now, ends);
-        // One part travels with the next claim, which reaches the store after the other parts.
-        let unblocking = parts.iter().enumerate().flat_map(|(at, part)| {
+        // One part travels with the next claim. Beside other tenants, it must not make that claim
+        // wait for its own tenant's backlog.
+        let is_shared = self.contention.is_shared(now);
+        let may_travel = |part: &[Serial]| {
+            !is_shared
+                || part.iter().filter_map(|it| self.jobs.get(it)).all(TrackedJob::may_overtake)
+        };
+        let travellers = parts.iter().enumerate().filter(|(_, part)| may_travel(part));
+        let unblocking = travellers.flat_map(|(at, part)| {
             let held = part.iter().filter_map(|serial| self.jobs.get(serial));
             held.filter(|held| held.unblocks()).map(move |held| (held.job.spec.priority, at))
         });
@@ -1244,6 +1251,10 @@ impl TrackedJob {
         {
             *has_slot = std::mem::take(had_slot);
         }
+    }
+
+    fn may_overtake(&self) -> bool {
+        matches!(&self.phase, JobPhase::Recording { disposition, .. } if report::may_overtake(disposition))
     }
 
     /// Whether other jobs may be waiting for the completion of this one.

@@ -10,7 +10,7 @@
 //! - Each request is either in exactly one batch or rejected.
 //! - A batch holds the waiting lease operations, and one batch of a [`FairQueue`].
 //! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations and the
-//!   requests of tenants with few queued units are admitted, the latter up to twice that bound.
+//!   requests of accounts with few queued units are admitted, the latter up to twice that bound.
 //! - A flood cannot postpone a commit. Once [`WAITING_UNITS_MAX`] units have arrived since the last
 //!   commit, the next commit runs before more requests are accepted.
 //!
@@ -21,8 +21,7 @@ use std::collections::VecDeque;
 
 use super::bounds::WAITING_UNITS_MAX;
 use super::error::StoreError;
-use super::fair_queue::FairQueue;
-use crate::id::Tenant;
+use super::fair_queue::{Account, FairQueue};
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -48,8 +47,8 @@ pub enum Input<T, C> {
         precedence: Precedence,
         /// The request's size, in the units of [`limits`](super::bounds). At least 1.
         units: usize,
-        /// The tenant that the request serves, if it serves exactly one.
-        tenant: Option<Tenant>,
+        /// The account that the request is charged to, if it has one.
+        account: Option<Account>,
         /// The request.
         request: T,
     },
@@ -115,18 +114,18 @@ impl<T, C> Batcher<T, C> {
         &mut self,
         now: Instant,
         precedence: Precedence,
-        tenant: Option<Tenant>,
+        account: Option<Account>,
         units: usize,
         request: T,
     ) {
-        if let Some(error) = self.refusal(precedence, tenant.as_ref(), units) {
+        if let Some(error) = self.refusal(precedence, account.as_ref(), units) {
             self.effects.push_back(Effect::Refuse(request, error));
             return;
         }
         self.units_since_commit += units;
         match precedence {
             Precedence::Lease => self.leases.push(request),
-            _ => self.others.push(now, tenant, units, (precedence, request)),
+            _ => self.others.push(now, account, units, (precedence, request)),
         }
         self.schedule();
     }
@@ -136,7 +135,7 @@ impl<T, C> Batcher<T, C> {
     fn refusal(
         &mut self,
         precedence: Precedence,
-        tenant: Option<&Tenant>,
+        account: Option<&Account>,
         units: usize,
     ) -> Option<StoreError> {
         if self.closed {
@@ -145,7 +144,7 @@ impl<T, C> Batcher<T, C> {
         let queued = self.others.units();
         if queued < WAITING_UNITS_MAX
             || precedence == Precedence::Lease
-            || queued < 2 * WAITING_UNITS_MAX && self.others.stays_quiet(tenant, units)
+            || queued < 2 * WAITING_UNITS_MAX && self.others.stays_quiet(account, units)
         {
             return None;
         }
@@ -193,8 +192,8 @@ impl<T, C> Machine for Batcher<T, C> {
         match input {
             Input::Arriving if self.units_since_commit >= WAITING_UNITS_MAX => self.commit(now),
             Input::Arriving => {}
-            Input::Arrived { precedence, units, tenant, request } => {
-                self.arrived(now, precedence, tenant, units.max(1), request);
+            Input::Arrived { precedence, units, account, request } => {
+                self.arrived(now, precedence, account, units.max(1), request);
             }
             Input::Flush => self.flush(now),
             Input::Close(caller) => {
@@ -221,7 +220,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::id::Tenant;
     use crate::store::bounds::BATCH_UNITS_MAX;
+    use crate::store::fair_queue::TrafficClass;
 
     type It = Batcher<u32, char>;
 
@@ -236,7 +237,7 @@ mod tests {
         units: usize,
         request: u32,
     ) -> Vec<Effect<u32, char>> {
-        effects(it, Input::Arrived { precedence, units, tenant: None, request })
+        effects(it, Input::Arrived { precedence, units, account: None, request })
     }
 
     fn commit(writes: &[u32], reads: &[u32]) -> Effect<u32, char> {
@@ -288,10 +289,11 @@ mod tests {
     fn quiet_tenant_is_admitted_and_served_first_while_another_fills_the_queue() {
         let mut it = It::default();
         let mut send = |tenant, units, request| {
-            let tenant = Tenant::new(tenant).ok();
+            let account =
+                Some(Account { tenant: Tenant::new(tenant).unwrap(), class: TrafficClass::Jobs });
             effects(
                 &mut it,
-                Input::Arrived { precedence: Precedence::Write, units, tenant, request },
+                Input::Arrived { precedence: Precedence::Write, units, account, request },
             )
         };
         send("busy", WAITING_UNITS_MAX, 1);

@@ -1,20 +1,21 @@
 //! Divides tenants' store requests into batches, so that one tenant's flood does not delay the others.
 //!
-//! A running batch cannot be preempted, so its size decides how long a new request waits. While one
-//! tenant is alone, batches are large and requests keep their order. While several are active:
+//! A running batch cannot be preempted, so its size decides how long a new request waits. Each
+//! request is charged to an [`Account`]: a tenant's requests of one [`TrafficClass`].
 //!
-//! - A batch has about [`SHARED_BATCH_UNITS`] of each tenant. No request is split, so a tenant
-//!   can exceed that share by one request.
-//! - Tenants with queued requests get equal numbers of units, by self-clocked fair queueing
-//!   (Golestani, 1994).
-//! - Every second batch is reserved for *quiet* tenants, if any wait beside a backlog. A tenant is
-//!   quiet if it has at most [`QUIET_UNITS_MAX`] units queued.
+//! - If the queue has a backlog, its accounts get equal numbers of units, by self-clocked fair
+//!   queueing (Golestani, 1994). Otherwise requests keep their order.
+//! - While one tenant is alone, batches are large. While several are active, a batch has about
+//!   [`SHARED_BATCH_UNITS`] of each account. No request is split, so an account can exceed that
+//!   share by one request.
+//! - While several tenants are active, every second batch is reserved for *quiet* accounts, if any
+//!   wait beside a backlog. An account is quiet if it has at most [`QUIET_UNITS_MAX`] units queued.
 //!
-//! Requests that serve several tenants, such as claims, can name the [`joint_account`] as their
-//! tenant. They then get a share of their own, instead of waiting for another tenant's backlog.
+//! Requests that serve several tenants, such as claims, can name the [`joint_tenant`]. They then get
+//! a share of their own, instead of waiting for another tenant's backlog.
 //!
-//! Invariants: a tenant's requests keep their order. A request without a tenant never overtakes an
-//! earlier one.
+//! Invariants: an account's requests keep their order. A request without an account never overtakes
+//! an earlier one.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -23,14 +24,39 @@ use crate::fair::Contention;
 use crate::id::Tenant;
 use crate::time::Instant;
 
-/// The most units that a quiet tenant has queued. They take about as long as an empty commit.
+/// The most units that a quiet account has queued. They take about as long as an empty commit.
 pub const QUIET_UNITS_MAX: usize = 16;
 
-/// A queue of more units than this is a backlog. A shorter one keeps its order, and is not
-/// worth an additional commit.
+/// While several tenants are active, a queue of more units than this is a backlog. A shorter one
+/// keeps its order, and is not worth an additional commit.
 const BACKLOG_UNITS: usize = 3 * QUIET_UNITS_MAX;
 
-const JOINT_ACCOUNT: &str = "several tenants";
+const JOINT_TENANT: &str = "several tenants";
+
+/// A group of request types that needs no order relative to the other groups.
+///
+/// The writers of output and of turns each serve all tenants with one write at a time. If that write
+/// waited behind one tenant's steps, it would hold up every tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TrafficClass {
+    /// Inserts, claims, starts, steps, results, and every request of no other class.
+    Jobs,
+    /// Signals. Those to a job id have the [`joint_tenant`], and must not delay its claims.
+    Signals,
+    /// Writes of jobs' output.
+    Output,
+    /// Reads and commits of actors' turns.
+    Turns,
+}
+
+/// The requests that have one share of a connection, and keep their order.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Account {
+    /// The tenant that the requests serve, or the [`joint_tenant`].
+    pub tenant: Tenant,
+    /// The class of the requests.
+    pub class: TrafficClass,
+}
 
 /// The requests that wait for one connection.
 #[derive(Debug)]
@@ -43,7 +69,7 @@ pub struct FairQueue<T> {
 
 #[derive(Debug)]
 struct Charge {
-    tenant: Option<Tenant>,
+    account: Option<Account>,
     units: usize,
     /// The virtual time, in units, at which the request would finish under perfect sharing.
     end: u64,
@@ -51,8 +77,8 @@ struct Charge {
 
 #[derive(Debug, Default)]
 struct QueueAccounts {
-    /// The queued units of each tenant that has any, and the `end` of its last request.
-    tenants: HashMap<Tenant, (usize, u64)>,
+    /// The queued units of each account that has any, and the `end` of its last request.
+    queued: HashMap<Account, (usize, u64)>,
     units: usize,
     /// The virtual time: it is at most the `end` of each queued request.
     served: u64,
@@ -61,35 +87,43 @@ struct QueueAccounts {
 
 impl QueueAccounts {
     /// Charges for a new request. `last_end` is that of the last request in the queue.
-    fn add(&mut self, now: Instant, tenant: Option<Tenant>, units: usize, last_end: u64) -> Charge {
-        let has_backlog = self.units > BACKLOG_UNITS;
-        self.units += units;
+    fn add(
+        &mut self,
+        now: Instant,
+        account: Option<Account>,
+        units: usize,
+        last_end: u64,
+    ) -> Charge {
         let mut end = last_end + units as u64;
-        if let Some(tenant) = &tenant {
-            if tenant.as_str() != JOINT_ACCOUNT {
-                self.contention.note(now, tenant);
+        if let Some(account) = &account {
+            if account.tenant.as_str() != JOINT_TENANT {
+                self.contention.note(now, &account.tenant);
             }
-            let (queued, own_end) = self.tenants.entry(tenant.clone()).or_default();
-            if has_backlog && self.contention.is_shared(now) {
+            // Even beside a single tenant, a claim may fetch the jobs of a second one.
+            let is_shared = self.contention.is_shared(now);
+            let has_backlog = self.units > if is_shared { BACKLOG_UNITS } else { BATCH_UNITS_MAX };
+            let (queued, own_end) = self.queued.entry(account.clone()).or_default();
+            if has_backlog {
                 end = self.served.max(*own_end) + units as u64;
             }
             (*queued, *own_end) = (*queued + units, end);
         }
-        Charge { tenant, units, end }
+        self.units += units;
+        Charge { account, units, end }
     }
 
-    fn remove(&mut self, Charge { tenant, units, .. }: Charge) {
+    fn remove(&mut self, Charge { account, units, .. }: Charge) {
         self.units -= units;
-        let Some(tenant) = tenant else { return };
-        match self.tenants.get_mut(&tenant) {
+        let Some(account) = account else { return };
+        match self.queued.get_mut(&account) {
             Some((queued, _)) if *queued > units => *queued -= units,
-            _ => _ = self.tenants.remove(&tenant),
+            _ => _ = self.queued.remove(&account),
         }
     }
 
-    fn is_quiet(&self, tenant: Option<&Tenant>, more: usize) -> bool {
-        let queued = |tenant| self.tenants.get(tenant).map_or(0, |(queued, _)| *queued);
-        tenant.is_some_and(|tenant| queued(tenant) + more <= QUIET_UNITS_MAX)
+    fn is_quiet(&self, account: Option<&Account>, more: usize) -> bool {
+        let queued = |account| self.queued.get(account).map_or(0, |(queued, _)| *queued);
+        account.is_some_and(|account| queued(account) + more <= QUIET_UNITS_MAX)
     }
 }
 
@@ -119,15 +153,15 @@ impl<T> FairQueue<T> {
         self.accounts.units
     }
 
-    /// Returns `true` if `tenant` would still be quiet with a further request of `units`.
-    pub fn stays_quiet(&self, tenant: Option<&Tenant>, units: usize) -> bool {
-        self.accounts.is_quiet(tenant, units)
+    /// Returns `true` if `account` would still be quiet with a further request of `units`.
+    pub fn stays_quiet(&self, account: Option<&Account>, units: usize) -> bool {
+        self.accounts.is_quiet(account, units)
     }
 
-    /// Queues a request. If `tenant` is `None`, the request runs after all earlier ones.
-    pub fn push(&mut self, now: Instant, tenant: Option<Tenant>, units: usize, request: T) {
+    /// Queues a request. If `account` is `None`, the request runs after all earlier ones.
+    pub fn push(&mut self, now: Instant, account: Option<Account>, units: usize, request: T) {
         let last_end = self.waiting.back().map_or(self.accounts.served, |(last, _)| last.end);
-        let charge = self.accounts.add(now, tenant, units.max(1), last_end);
+        let charge = self.accounts.add(now, account, units.max(1), last_end);
         let at = self.waiting.partition_point(|(other, _)| other.end <= charge.end);
         self.waiting.insert(at, (charge, request));
     }
@@ -144,7 +178,7 @@ impl<T> FairQueue<T> {
                 && let Some((next, _)) = self.waiting.get(at)
                 && next.end <= served + QUIET_UNITS_MAX as u64
             {
-                if self.accounts.is_quiet(next.tenant.as_ref(), 0) {
+                if self.accounts.is_quiet(next.account.as_ref(), 0) {
                     batch.extend(self.remove(at));
                 } else {
                     at += 1;
@@ -177,13 +211,13 @@ impl<T> FairQueue<T> {
 
 /// Returns the stand-in tenant for requests that serve several tenants. Such a request may overtake
 /// the earlier requests of those tenants, so it must not depend on one that is unanswered.
-pub fn joint_account() -> Tenant {
-    Tenant::reserved(JOINT_ACCOUNT)
+pub fn joint_tenant() -> Tenant {
+    Tenant::reserved(JOINT_TENANT)
 }
 
-/// Returns the [`sole_tenant`] of a request's parts, or else the [`joint_account`].
-pub fn account_of<'a>(tenants: impl IntoIterator<Item = &'a Tenant>) -> Tenant {
-    sole_tenant(tenants).unwrap_or_else(joint_account)
+/// Returns the [`sole_tenant`] of a request's parts, or else the [`joint_tenant`].
+pub fn tenant_or_joint<'a>(tenants: impl IntoIterator<Item = &'a Tenant>) -> Tenant {
+    sole_tenant(tenants).unwrap_or_else(joint_tenant)
 }
 
 /// Returns the tenant that all parts of a request belong to, if there is one.

@@ -24,6 +24,7 @@ enum Work {
     LargeResult,
     Arguments(String),
     Line,
+    StepsWithLines,
 }
 
 impl Job for Work {
@@ -47,6 +48,15 @@ async fn work(job: Work, cx: FlowContext) -> Result<String, JobError> {
                 Ok(())
             })
             .await?;
+        }
+        Work::StepsWithLines => {
+            for n in 0..5 {
+                cx.step(n.to_string(), async |step| {
+                    step.emit(&"x").await?;
+                    Ok("x".repeat(100_000))
+                })
+                .await?;
+            }
         }
         Work::Line => cx.step("line", async |step| step.emit(&"x").await).await?,
         Work::LargeResult => return Ok("x".repeat(200_000)),
@@ -226,8 +236,20 @@ async fn quiet_serial_job_waits_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + BATCH);
 }
 
+/// A message with a delay is stored, like a call from a `Client`, so the actor's host has to claim it.
+#[actix::test]
+async fn stored_message_to_a_quiet_actor_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        let message = Document::message("0", &Edit(0)).tenant("quiet");
+        node.call(message.run_after(Duration::from_millis(1))).await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + BATCH);
+}
+
 #[derive(Serialize, Deserialize)]
-struct Ping;
+struct Ping(String);
 
 impl Signal for Ping {
     const NAME: &'static str = "ping";
@@ -240,9 +262,35 @@ async fn signal_to_a_quiet_job_waits_for_few_batches_of_large_steps() {
     let probe = async |node: &Mesh| {
         let job = Enqueue::new(&Work::Nothing).tenant("quiet").run_after(Duration::from_hours(1));
         let ticket = node.enqueue(job).await.unwrap();
-        node.signal(SendSignal::new(&ticket, &Ping)).await.unwrap();
+        node.signal(SendSignal::new(&ticket, &Ping(String::new()))).await.unwrap();
     };
     assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB);
+}
+
+#[actix::test]
+async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_signals() {
+    let writes = Writes { event: "INSERT ON meshwork.mail", text: "payload" };
+    let flood = async |node: &Mesh, _| {
+        let job = Enqueue::new(&Work::Nothing).tenant("busy").run_after(Duration::from_hours(1));
+        let (ticket, ping) = (node.enqueue(job).await.unwrap(), Ping("x".repeat(60_000)));
+        for _ in 0..5 {
+            node.signal(SendSignal::new(&ticket, &ping)).await.unwrap();
+        }
+    };
+    let probe = async |node: &Mesh| {
+        let job = Enqueue::new(&Work::Nothing).tenant("quiet");
+        node.call(job.run_after(Duration::from_millis(1))).await.unwrap();
+    };
+    assert!(units_ahead(writes, 64, flood, probe).await <= AHEAD_OF_JOB + BATCH);
+}
+
+/// The quiet tenant's output waits for the node's previous write, which has the busy tenant's lines.
+#[actix::test]
+async fn quiet_output_waits_for_few_batches_of_large_steps_that_also_emit() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::StepsWithLines).await;
+    let probe = async |node: &Mesh| job(node, "quiet", Work::Line).await;
+    assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + 2 * BATCH);
 }
 
 /// The node writes the output of both quiet tenants in one request. With their steps, that makes

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::durable::host::{HostRequest, Response};
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
-use meshwork_protocol::store::fair_queue::account_of;
+use meshwork_protocol::store::fair_queue::{joint_tenant, tenant_or_joint};
 use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Lookup, NextDue, Release, Route, Start,
 };
@@ -33,31 +33,36 @@ pub struct StoreRecipients {
 impl StoreRecipients {
     /// Sends a request immediately, and returns a future of the response.
     pub fn send(&self, request: HostRequest) -> BoxFuture<'static, Response> {
+        let joint = || Some(joint_tenant());
         match request {
             HostRequest::Lookup(it) => self.lookup.call(it).map(Response::Lookup).boxed(),
             HostRequest::Open(it) => {
-                let tenant = account_of(it.turns.iter().map(|turn| &turn.key.tenant));
+                let tenant = tenant_or_joint(it.turns.iter().map(|turn| &turn.key.tenant));
                 self.open.call_for(Some(tenant), it).map(Response::Open).boxed()
             }
             HostRequest::Close(it) => {
                 let (live, turns) = (self.live.clone(), it.turns.clone());
-                let tenant = account_of(turns.iter().map(|turn| &turn.key.tenant));
+                let tenant = tenant_or_joint(turns.iter().map(|turn| &turn.key.tenant));
                 let closed = self.close.call_for(Some(tenant), it).map(move |closed| {
                     live.announce_turns(&turns, closed.as_deref().unwrap_or_default());
                     Response::Close(closed)
                 });
                 closed.boxed()
             }
-            HostRequest::Start(it) => self.start.call(it).map(Response::Start).boxed(),
-            HostRequest::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
-            HostRequest::Release(it) => self.release.call(it).map(Response::Release).boxed(),
+            HostRequest::Start(it) => self.start.call_for(joint(), it).map(Response::Start).boxed(),
+            HostRequest::Finish(it) => {
+                self.finish.call_for(joint(), it).map(Response::Finish).boxed()
+            }
+            HostRequest::Release(it) => {
+                self.release.call_for(joint(), it).map(Response::Release).boxed()
+            }
             HostRequest::Insert(number, it) => self
                 .insert
                 .call_for(it.tenant(), it)
                 .map(move |it| Response::Insert(number, it))
                 .boxed(),
             HostRequest::Claim(it) => {
-                self.claim.call(ClaimAndReport(it)).map(Response::Claim).boxed()
+                self.claim.call_for(joint(), ClaimAndReport(it)).map(Response::Claim).boxed()
             }
             HostRequest::NextDue(it) => self.next_due.call(it).map(Response::NextDue).boxed(),
             HostRequest::Route(it) => self.route.call(it).map(Response::Route).boxed(),

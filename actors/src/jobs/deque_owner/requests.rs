@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::jobs::deque::Input;
 use meshwork_protocol::jobs::executor::CompletionBatch;
-use meshwork_protocol::store::fair_queue::joint_account;
+use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
@@ -62,12 +62,12 @@ impl StoreRecipients {
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Input> + use<> {
         let (asked, request) = (Clock.now(), ClaimAndReport(request));
-        let account = after.as_ref().is_none_or(CompletionBatch::may_overtake).then(joint_account);
+        let tenant = after.as_ref().is_none_or(CompletionBatch::may_overtake).then(joint_tenant);
         let claim = match after.map(CompletionBatch::into_request) {
-            None => self.claim.call_for(account, request).left_future(),
+            None => self.claim.call_for(tenant, request).left_future(),
             Some((receipt, finish)) => {
                 let finished = finished.clone();
-                let both = self.finish_and_claim.call_for(account, FinishAndClaim(finish, request));
+                let both = self.finish_and_claim.call_for(tenant, FinishAndClaim(finish, request));
                 let claim = both.map(move |both| {
                     let (answer, claimed) = both.unwrap_or_else(|e| (Err(e.clone()), Err(e)));
                     finished.do_send(Finished { receipt, answer });

@@ -56,10 +56,10 @@ use actix_rt::ArbiterHandle;
 use actix_rt::time::Instant;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
@@ -266,7 +266,7 @@ macro_rules! changes {
             fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
                 let units: fn(&Self) -> usize = $units;
                 let units = units(&asked.request);
-                queues.of(ConnectionRole::Jobs).push(Precedence::Write, asked.tenant.clone(), units, WorkItem::Change(ExchangeRequest::$request(asked)));
+                queues.of(ConnectionRole::Jobs).push(Precedence::Write, asked.account.clone(), units, WorkItem::Change(ExchangeRequest::$request(asked)));
             }
         })*
     };
@@ -287,7 +287,7 @@ impl PgOperation for ClaimAndReport {
         let units = asked.request.0.max.min(CLAIM_MAX);
         queues.of(ConnectionRole::Jobs).push(
             Precedence::Write,
-            asked.tenant.clone(),
+            asked.account.clone(),
             units,
             WorkItem::Change(ExchangeRequest::ClaimDue(asked)),
         );
@@ -298,12 +298,12 @@ impl PgOperation for ClaimAndReport {
 impl PgOperation for ClaimDue {
     fn enter(
         queues: &RequestQueues,
-        PendingRequest { request, tenant, deadline, caller }: PendingRequest<Self>,
+        PendingRequest { request, account, deadline, caller }: PendingRequest<Self>,
     ) {
         let (sender, claimed) = reply::channel();
         let asked = PendingRequest {
             request: ClaimAndReport(request),
-            tenant,
+            account,
             deadline,
             caller: Some(sender),
         };
@@ -321,21 +321,21 @@ impl PgOperation for ClaimDue {
 impl PgOperation for FinishAndClaim {
     fn enter(
         queues: &RequestQueues,
-        PendingRequest { request, tenant, deadline, caller }: PendingRequest<Self>,
+        PendingRequest { request, account, deadline, caller }: PendingRequest<Self>,
     ) {
         let ((of_finish, finished), (of_claim, claimed)) = (reply::channel(), reply::channel());
         Finish::enter(
             queues,
             PendingRequest {
                 request: request.0,
-                tenant: tenant.clone(),
+                account: account.clone(),
                 deadline,
                 caller: Some(of_finish),
             },
         );
         ClaimAndReport::enter(
             queues,
-            PendingRequest { request: request.1, tenant, deadline, caller: Some(of_claim) },
+            PendingRequest { request: request.1, account, deadline, caller: Some(of_claim) },
         );
         spawn(async move {
             if let (Ok(finished), Ok(claimed), Some(caller)) =
@@ -355,10 +355,10 @@ impl PgOperation for Insert {
 
 impl PgOperation for AppendOutput {
     fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
-        let (tenant, units) = (asked.tenant.clone(), asked.request.size());
+        let (account, units) = (asked.account.clone(), asked.request.size());
         queues.of(ConnectionRole::Jobs).push(
             Precedence::Write,
-            tenant,
+            account,
             units,
             WorkItem::Output(asked),
         );
@@ -389,7 +389,7 @@ macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
         $($(impl PgOperation for $request {
             fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
-                queues.of(ConnectionRole::$role).push(Precedence::$precedence, asked.tenant.clone(), TASK_UNITS, WorkItem::Task(Box::new(asked)));
+                queues.of(ConnectionRole::$role).push(Precedence::$precedence, asked.account.clone(), TASK_UNITS, WorkItem::Task(Box::new(asked)));
             }
         })*)*
     };
@@ -439,12 +439,12 @@ impl<O: PgOperation> Serve<O> for PostgresStore {
     fn serve(
         &mut self,
         request: O,
-        tenant: Option<Tenant>,
+        account: Option<Account>,
         caller: Option<Caller<O::Response>>,
         _: &mut Self::Context,
     ) {
         let deadline = Instant::now() + self.database.options().busy_wait;
-        O::enter(&self.queues, PendingRequest { request, tenant, deadline, caller });
+        O::enter(&self.queues, PendingRequest { request, account, deadline, caller });
     }
 }
 

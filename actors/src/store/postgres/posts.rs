@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, StoredFlow};
@@ -44,7 +44,7 @@ const READS_MAX: usize = 32;
 pub(super) struct Post {
     /// The cheapest SQL function call that can execute the request.
     call: &'static str,
-    pub(super) tenant: Option<Tenant>,
+    pub(super) account: Option<Account>,
     reads_steps: bool,
     json: String,
     claimant: Option<Claimant>,
@@ -98,7 +98,7 @@ impl Post {
         let read = move |json: String| read_reply(&json).map(convert);
         Self {
             call: POST,
-            tenant: asked.tenant.clone(),
+            account: asked.account.clone(),
             reads_steps: false,
             json,
             claimant: None,

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::OneshotSender;
 use actix_rt::time::Instant;
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, Effect, Input, Precedence};
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 use tokio::sync::Notify;
 
@@ -19,8 +19,8 @@ use crate::store::reply::Caller;
 /// A request, and the caller that waits for its reply.
 pub(super) struct PendingRequest<R: Request> {
     pub(super) request: R,
-    /// The tenant that the request serves, if it serves exactly one.
-    pub(super) tenant: Option<Tenant>,
+    /// The account that the request is charged to, if it has one.
+    pub(super) account: Option<Account>,
     /// The time at which the request times out.
     pub(super) deadline: Instant,
     pub(super) caller: Option<Caller<R::Response>>,
@@ -78,11 +78,11 @@ impl<T: QueuedRequest> RequestQueue<T> {
     pub(super) fn push(
         &self,
         precedence: Precedence,
-        tenant: Option<Tenant>,
+        account: Option<Account>,
         units: usize,
         request: T,
     ) {
-        self.input(Input::Arrived { precedence, units, tenant, request });
+        self.input(Input::Arrived { precedence, units, account, request });
     }
 
     /// Refuses further requests, and notifies `closer` when the queued ones are done.

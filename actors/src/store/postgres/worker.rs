@@ -77,7 +77,7 @@ impl RequestQueues {
     pub(super) fn post(&self, post: Post) {
         self.of(ConnectionRole::Jobs).push(
             Precedence::Write,
-            post.tenant.clone(),
+            post.account.clone(),
             post.units(),
             WorkItem::Post(post),
         );
@@ -90,7 +90,7 @@ impl RequestQueues {
         let (role, units) = route(&asked.request, false);
         self.of(role).push(
             Precedence::Write,
-            asked.tenant.clone(),
+            asked.account.clone(),
             units,
             WorkItem::Change(ExchangeRequest::Insert(asked)),
         );
@@ -102,7 +102,7 @@ impl RequestQueues {
             let submit = |probe: InsertProbe| {
                 queues.of(role).push(
                     Precedence::Write,
-                    probe.asked.tenant.clone(),
+                    probe.asked.account.clone(),
                     units,
                     WorkItem::Probe(probe),
                 );

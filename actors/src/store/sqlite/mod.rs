@@ -36,10 +36,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
+use meshwork_protocol::store::fair_queue::Account;
 
 use self::database::{Database, PendingRequest};
 pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
@@ -277,7 +277,7 @@ impl<O: Operation> Serve<O> for SqliteStore {
     fn serve(
         &mut self,
         operation: O,
-        tenant: Option<Tenant>,
+        account: Option<Account>,
         caller: Option<Caller<O::Response>>,
         ctx: &mut Self::Context,
     ) {
@@ -294,7 +294,7 @@ impl<O: Operation> Serve<O> for SqliteStore {
         let (precedence, units) = (O::PRECEDENCE, operation.units());
         let request: Box<dyn PendingRequest> = Box::new(QueuedOperation::new(operation, caller));
         let mut batcher = lock(&self.batcher);
-        batcher.handle(Clock.coarse(), Input::Arrived { precedence, units, tenant, request });
+        batcher.handle(Clock.coarse(), Input::Arrived { precedence, units, account, request });
         while let Some(effect) = batcher.poll_effect() {
             dispatch_effect(effect, ctx);
         }

@@ -72,17 +72,22 @@ pub struct FinishReceipt {
     pub(super) is_handed_over: bool,
 }
 
+/// Returns `true` if the store may record a result ahead of its tenant's earlier requests. A
+/// successful attempt has awaited its writes, but an aborted one may have left a step in the queue.
+pub(super) fn may_overtake(disposition: &Disposition) -> bool {
+    matches!(disposition, Disposition::Succeeded(_))
+}
+
 impl CompletionBatch {
     /// Returns the size of the completions, in the units that bound a commit.
     pub fn units(&self) -> usize {
         self.ended.iter().map(|(_, disposition)| disposition.units()).sum()
     }
 
-    /// Returns `true` if the store may record the completions ahead of their tenants' earlier
-    /// requests. A successful attempt has awaited its writes, but an aborted one may have left a
-    /// step in the queue.
+    /// Returns `true` if the store may record all completions ahead of their tenants' earlier
+    /// requests.
     pub fn may_overtake(&self) -> bool {
-        self.ended.iter().all(|(_, disposition)| matches!(disposition, Disposition::Succeeded(_)))
+        self.ended.iter().all(|(_, disposition)| may_overtake(disposition))
     }
 
     /// Adds later completions.

@@ -964,6 +964,20 @@ fn a_completion_that_other_jobs_wait_for_is_handed_to_the_dispatcher() {
 }
 
 #[test]
+fn failure_that_frees_a_permit_travels_with_a_claim_only_if_its_tenant_is_alone() {
+    for (second_tenant, is_handed_over) in [(spec(0).tenant, true), ("b".parse().unwrap(), false)] {
+        let mut executor = opened(2);
+        let first = ClaimedJob { permit: Permit::Scarce, ..job(0) };
+        let second = claimed(JobSpec { tenant: second_tenant, ..spec(1) }, 1);
+        handle_each(&mut executor, [(0, run(first)), (0, may_run(0)), (0, run(second))]);
+        let end = AttemptEnd::Retry { error: "429".into(), after: None };
+        executor.handle(at_ms(3), Input::Returned { serial: Serial(0), end });
+        let is_handover = |it: &ExecutorReport| matches!(it, ExecutorReport::Handover { .. });
+        assert_eq!(reports(&mut executor).iter().any(is_handover), is_handed_over);
+    }
+}
+
+#[test]
 fn undoing_the_start_of_a_job_with_a_permit_requests_a_refund_of_its_rate_token() {
     let mut executor = opened(1);
     started(&mut executor, 1);

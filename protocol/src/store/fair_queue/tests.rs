@@ -11,8 +11,13 @@ type Queue = FairQueue<usize>;
 
 const NOW: Instant = Instant::ZERO;
 
-fn tenant(n: usize) -> Option<Tenant> {
-    (n > 0).then(|| Tenant::new(format!("t{n}")).unwrap())
+fn tenant(n: usize) -> Option<Account> {
+    let tenant = Tenant::new(format!("t{n}")).unwrap();
+    (n > 0).then_some(Account { tenant, class: TrafficClass::Jobs })
+}
+
+fn joint() -> Option<Account> {
+    Some(Account { tenant: joint_tenant(), class: TrafficClass::Jobs })
 }
 
 fn push(it: &mut Queue, of: usize, requests: usize, units: usize) {
@@ -51,18 +56,35 @@ fn joint_requests_overtake_a_backlog_in_their_own_order() {
     push(&mut it, 2, 1, 1);
     assert_eq!(it.take(NOW, usize::MAX), [2]);
     push(&mut it, 1, 30, 100);
-    it.push(NOW, Some(joint_account()), 40, 98);
-    it.push(NOW, Some(joint_account()), 1, 99);
+    it.push(NOW, joint(), 40, 98);
+    it.push(NOW, joint(), 1, 99);
     assert_eq!(it.take(NOW, usize::MAX), [98, 99]);
 }
 
 #[test]
-fn joint_account_does_not_count_as_a_second_tenant() {
+fn joint_tenant_does_not_count_as_a_second_tenant() {
     let mut it = Queue::default();
     push(&mut it, 1, 1_000, 1);
-    it.push(NOW, Some(joint_account()), 1, 99);
+    it.push(NOW, joint(), 1, 99);
     let batch = it.take(NOW, usize::MAX);
     assert_eq!((batch.len(), batch.last()), (1_001, Some(&99)));
+}
+
+#[test]
+fn claim_beside_the_backlog_of_a_single_tenant_joins_the_next_full_batch() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 3 * BATCH_UNITS_MAX, 1);
+    it.push(NOW, joint(), 1, 99);
+    let batch = it.take(NOW, usize::MAX);
+    assert_eq!((batch.len(), batch.contains(&99)), (BATCH_UNITS_MAX, true));
+}
+
+#[test]
+fn single_tenant_with_several_traffic_classes_gets_full_batches() {
+    let mut it = Queue::default();
+    push(&mut it, 1, 1_000, 1);
+    it.push(NOW, tenant(1).map(|it| Account { class: TrafficClass::Output, ..it }), 1, 99);
+    assert_eq!(it.take(NOW, usize::MAX).len(), 1_001);
 }
 
 #[test]
@@ -121,7 +143,7 @@ proptest! {
             }
         }
         (0..sent).for_each(|_| served.extend(it.take(now, 1)));
-        prop_assert_eq!((served.len(), it.units(), it.accounts.tenants.len()), (sent, 0, 0));
+        prop_assert_eq!((served.len(), it.units(), it.accounts.queued.len()), (sent, 0, 0));
         for (at, (number, of)) in served.iter().enumerate() {
             let mut overtaken = served[at..].iter().filter(|other| other.0 < *number);
             prop_assert!(overtaken.all(|other| *of != 0 && other.1 != *of));

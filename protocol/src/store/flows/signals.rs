@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::mailbox::MailSource;
 use super::steps::STEPS_MAX;
 use crate::id::{HandlerName, JobId, SignalName, Tenant};
+use crate::store::fair_queue::TrafficClass;
 use crate::store::jobs::insert::NewJob;
 use crate::store::request::Request;
 
@@ -101,6 +102,7 @@ impl PostSignal {
 
 impl Request for PostSignal {
     type Response = Posted;
+    const CLASS: TrafficClass = TrafficClass::Signals;
 }
 
 /// The outcome of posting a signal.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::id::JobId;
 use crate::job::Claim;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// Consecutive entries of a job's output, which are stored as one row.
@@ -53,6 +54,7 @@ impl AppendOutput {
 
 impl Request for AppendOutput {
     type Response = Vec<Appended>;
+    const CLASS: TrafficClass = TrafficClass::Output;
 }
 
 /// Reads one page of a job's output.

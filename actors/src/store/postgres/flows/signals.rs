@@ -72,7 +72,7 @@ pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<Post
     let (caller, posted) = reply::channel();
     let (request, deadline) = (asked.request.clone(), asked.deadline);
     queues.post(
-        PendingRequest { request, tenant: asked.tenant.clone(), deadline, caller: Some(caller) }
+        PendingRequest { request, account: asked.account.clone(), deadline, caller: Some(caller) }
             .into(),
     );
     let queues = queues.clone();
@@ -97,13 +97,13 @@ async fn start(
         let (caller, posted) = reply::channel();
         let task = PendingRequest {
             request: request.clone(),
-            tenant: asked.tenant.clone(),
+            account: asked.account.clone(),
             deadline: asked.deadline,
             caller: Some(caller),
         };
         queues.of(ConnectionRole::Leases).push(
             Precedence::Write,
-            asked.tenant.clone(),
+            asked.account.clone(),
             TASK_UNITS,
             WorkItem::Task(Box::new(task)),
         );

@@ -32,6 +32,7 @@ use crate::handlers::HandlerSet;
 use crate::id::{JobId, Owner};
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::store::actors::state::{State, StateKey};
+use crate::store::fair_queue::TrafficClass;
 use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::insert::NewJob;
 use crate::store::request::Request;
@@ -55,6 +56,7 @@ pub struct OpenTurns {
 impl Request for OpenTurns {
     /// One result per turn, in request order.
     type Response = Vec<OpenedTurn>;
+    const CLASS: TrafficClass = TrafficClass::Turns;
 }
 
 /// The part of [`OpenTurns`] for one actor.
@@ -146,6 +148,7 @@ pub struct CloseTurns {
 impl Request for CloseTurns {
     /// One result per turn, in request order.
     type Response = Vec<CloseOutcome>;
+    const CLASS: TrafficClass = TrafficClass::Turns;
 }
 
 /// The result of a message.
