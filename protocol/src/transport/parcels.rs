@@ -40,8 +40,8 @@ const ENTRY_BYTES: usize = 64;
 
 /// The payloads that wait to be sent to one peer.
 ///
-/// Each service's payloads keep their order. The services send in rotation, so that a backlog of
-/// topic messages delays a call to an actor by at most one frame or one payload.
+/// Each service's payloads keep their order. The services take turns, each with one frame or one
+/// payload, so that calls to actors do not queue behind a backlog of topic messages.
 #[derive(Debug, Default)]
 pub struct ParcelOutbox {
     /// The services that have payloads, starting with the one that sends next.

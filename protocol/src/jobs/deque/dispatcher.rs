@@ -146,6 +146,8 @@ struct ClaimInFlight {
     /// is the priority of those jobs.
     freed: Option<i16>,
     has_exclusions: bool,
+    /// Whether the same request records the results of finished jobs.
+    has_completions: bool,
     /// Whether the jobs in the deque are held back until the claim is answered.
     goes_first: bool,
 }

@@ -370,8 +370,8 @@ impl World {
     pub(super) fn ask_store<const N: usize>(&mut self, host: HostIx, calls: [SimStoreCall; N]) {
         let now = self.now();
         let mut at = now + self.store_delay();
-        // Keep requests in order only if the same part of the node sent them. A real store receives
-        // all of a node's requests in order, but no code may rely on that.
+        // Keep requests in order only if the same part of the node sent them. A real store also
+        // reorders those of different accounts, which is not simulated.
         for call in calls.iter().chain(&calls) {
             at = in_order(&mut self.hosts[host].arrivals.to_store, call.part(), at);
         }

@@ -254,6 +254,7 @@ impl Dispatcher {
             trigger,
             freed,
             has_exclusions,
+            has_completions: self.handover.is_some(),
             goes_first: start == 0 && self.outranks(freed),
         });
         self.poller.begin_claim();
@@ -272,6 +273,10 @@ impl Dispatcher {
 
     pub(super) fn claimed(&mut self, now: Instant, answer: Option<Claimed>) {
         let Some(claim) = self.claim.take() else { return };
+        if claim.has_completions {
+            // A finished job may have held the serial key or the permit that a message waits for.
+            self.nudge_host(Nudge::now(0));
+        }
         self.capacity.release(claim.max);
         claim.starts.into_iter().for_each(|starts| self.budget.settle(starts));
         if claim.generation != self.owner.generation {

@@ -49,12 +49,7 @@ impl Dispatcher {
     pub(super) fn forward_to_host(&mut self, input: &Input) -> bool {
         // A finished job may have held the serial key or the permit that a message waits for.
         let frees = |it: &ExecutorReport| {
-            matches!(
-                it,
-                ExecutorReport::PermitFreed
-                    | ExecutorReport::Handover { .. }
-                    | ExecutorReport::Requeued(_)
-            )
+            matches!(it, ExecutorReport::PermitFreed | ExecutorReport::Requeued(_))
         };
         match input {
             _ if !self.has_hosted() => {}

@@ -5,6 +5,7 @@ use crate::bounds::RIVAL_CHECK;
 use crate::job::Permit;
 use crate::jobs::deque::permits::{RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::jobs::executor::{CompletionBatch, Serial};
+use crate::jobs::host_event::HostEvent;
 use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::Rival;
 
@@ -42,6 +43,22 @@ fn job_with_a_permit_returns_to_the_store_if_it_waits_too_long_for_a_slot() {
         credit(&mut it, at_ms(2_000), 1);
         assert_eq!(trace(&mut it), ["claim 1 start 1"], "it has one slot");
     }
+}
+
+#[test]
+fn actor_host_is_nudged_only_after_the_store_has_recorded_a_completion() {
+    let mut it = claiming(1).with_host([HandlerName::new("message").unwrap()].into());
+    let is_nudged = |it: &mut Dispatcher| {
+        effects(it).iter().any(|effect| matches!(effect, Effect::Host(HostEvent::Nudge(_))))
+    };
+    let first = holding(1, Permit::Scarce);
+    answer(&mut it, at_ms(0), [first.clone()]);
+    find_nothing(&mut it, at_ms(0));
+    let reports = vec![left(&it, first), handover()];
+    it.handle(at_ms(1), Input::Reports(reports));
+    assert!(!is_nudged(&mut it), "the host's claim could overtake the completion");
+    it.handle(at_ms(2), Input::Claimed(Some(Claimed::default())));
+    assert!(is_nudged(&mut it));
 }
 
 #[test]
