@@ -3,7 +3,6 @@
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::sorted::SortedMap;
-use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
@@ -47,9 +46,7 @@ impl Admin<'_> {
 
     async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {
         let to = post.to.clone();
-        // A job's id does not reveal its tenant.
-        let tenant = to.tenant().cloned().unwrap_or_else(joint_tenant);
-        let posted = self.store.signal.call_for(Some(tenant), post).await?;
+        let posted = self.store.signal.call_for(to.tenant().cloned(), post).await?;
         let job = SignalError::check(posted, &to)?;
         self.wake();
         Ok(job)

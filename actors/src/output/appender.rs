@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, timeout};
+use meshwork_protocol::fair::Contention;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
-use meshwork_protocol::store::fair_queue::tenant_or_joint;
+use meshwork_protocol::store::fair_queue::sole_tenant;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_protocol::time;
@@ -26,6 +27,9 @@ use crate::store::messages::StoreRecipient;
 /// Once a write has reached this size, no more output chunks are added to it. A larger write would
 /// delay the starts and completions of jobs.
 const WRITE_BYTES: usize = 1 << 20;
+/// One tenant's share of a commit, in bytes of output.
+const SHARE_BYTES: usize = SHARED_BATCH_UNITS * 1_024;
+
 /// The interval between a node's writes of output, unless a handler is waiting for a flush. It
 /// trades some latency for fewer commits, and is shorter than one screen refresh.
 const WRITE_EVERY: Duration = Duration::from_millis(15);
@@ -175,7 +179,7 @@ async fn write(
     mut queued: mpsc::UnboundedReceiver<Queued>,
     hurry: Arc<Notify>,
 ) {
-    let mut due = VecDeque::new();
+    let (mut due, mut contention) = (VecDeque::new(), Contention::default());
     loop {
         if due.is_empty() {
             let Some(first) = queued.recv().await else { return };
@@ -183,7 +187,9 @@ async fn write(
         }
         due.extend(std::iter::from_fn(|| queued.try_recv().ok()));
         interleave_tenants(&mut due);
-        let (began, request) = (Instant::now(), next_request(&due));
+        let now = Clock.now();
+        due.iter().flat_map(|it| &it.0).for_each(|output| contention.note(now, &output.tenant));
+        let (began, request) = (Instant::now(), next_request(&due, contention.is_shared(now)));
         let is_full = request.chunks.len() < due.len();
         match append(&store, &due, &request).await {
             Ok(answers) => settle(&mut due, request, answers, &live),
@@ -213,12 +219,18 @@ fn interleave_tenants(due: &mut VecDeque<Queued>) {
     due.extend(rounds.into_iter().flatten());
 }
 
-/// Builds a request with one chunk per queued attempt, in queue order, up to the size limit.
-fn next_request(due: &VecDeque<Queued>) -> AppendOutput {
-    let (mut chunks, mut bytes) = (Vec::new(), 0);
+/// Builds a request with one chunk per queued attempt, in queue order, up to the size limit. New
+/// output waits for the whole request, so while tenants share the writer, each adds only its share.
+fn next_request(due: &VecDeque<Queued>, is_shared: bool) -> AppendOutput {
+    let (mut chunks, mut bytes, mut by_tenant) = (Vec::new(), 0, HashMap::new());
     for output in due.iter().flat_map(|it| &it.0) {
+        let own_bytes = by_tenant.entry(&output.tenant).or_insert(0_usize);
+        if is_shared && *own_bytes >= SHARE_BYTES {
+            break;
+        }
         let writer = &mut output.state().writer;
         let chunk = writer.chunk().expect("a queued attempt has unstored entries");
+        *own_bytes += chunk.body.len();
         bytes += chunk.body.len();
         chunks.push((output.claim, chunk, writer.keeps_from()));
         if bytes >= WRITE_BYTES {
@@ -238,10 +250,10 @@ async fn append(
     let (mut replies, mut first, mut bytes) = (Vec::new(), 0, 0);
     for (last, (_, chunk, _)) in write.chunks.iter().enumerate() {
         bytes += chunk.body.len();
-        if bytes >= SHARED_BATCH_UNITS * 1_024 || last + 1 == write.chunks.len() {
+        if bytes >= SHARE_BYTES || last + 1 == write.chunks.len() {
             let outputs = due.range(first..=last).flat_map(|it| &it.0);
             let part = AppendOutput { chunks: write.chunks[first..=last].to_vec() };
-            replies.push(store.call_for(Some(tenant_or_joint(outputs.map(|it| &it.tenant))), part));
+            replies.push(store.call_for(sole_tenant(outputs.map(|it| &it.tenant)), part));
             (first, bytes) = (last + 1, 0);
         }
     }

@@ -97,8 +97,8 @@ impl<R: StoreRequest> StoreRecipient<R> {
         Self(Box::new(actor.into()), PhantomData)
     }
 
-    /// Sends `request` immediately, in order with other messages. The returned future only waits
-    /// for the reply.
+    /// Sends `request` immediately. The returned future only waits for the reply. A request of the
+    /// default [class](Request::CLASS) runs after all earlier ones on its connection.
     ///
     /// # Errors
     /// Returns the request's own errors, or [`StoreError::Stopped`] if the store has stopped. In
@@ -114,18 +114,17 @@ impl<R: StoreRequest> StoreRecipient<R> {
     /// # Errors
     /// Fails like `call`.
     pub fn call_for(&self, tenant: Option<Tenant>, request: R) -> ReplyFuture<R::Response> {
-        let account = tenant.map(|tenant| Account { tenant, class: R::CLASS });
-        ReplyFuture(self.0.call(account, request.into_any()), PhantomData)
+        ReplyFuture(self.0.call(Account::of(tenant, R::CLASS), request.into_any()), PhantomData)
     }
 
     /// Sends `request` and discards the reply.
     pub fn tell(&self, request: R) {
-        self.0.tell(None, request.into_any());
+        self.0.tell(Account::of(None, R::CLASS), request.into_any());
     }
 
     /// Like [`call_for`](Self::call_for), but discards the reply.
     pub fn tell_for(&self, tenant: Tenant, request: R) {
-        self.0.tell(Some(Account { tenant, class: R::CLASS }), request.into_any());
+        self.0.tell(Account::of(Some(tenant), R::CLASS), request.into_any());
     }
 }
 

@@ -43,10 +43,12 @@ pub enum TrafficClass {
     Jobs,
     /// Signals. Those to a job id have the [`joint_tenant`], and must not delay its claims.
     Signals,
-    /// Writes of jobs' output.
+    /// Reads and writes of jobs' output.
     Output,
     /// Reads and commits of actors' turns.
     Turns,
+    /// Cancellations, pauses, limits and drains, which are the remedies for a flood.
+    Control,
 }
 
 /// The requests that have one share of a connection, and keep their order.
@@ -56,6 +58,15 @@ pub struct Account {
     pub tenant: Tenant,
     /// The class of the requests.
     pub class: TrafficClass,
+}
+
+impl Account {
+    /// Returns the account of a request. Without a tenant, a request of the class `Jobs` has none,
+    /// because it may depend on any earlier one.
+    pub fn of(tenant: Option<Tenant>, class: TrafficClass) -> Option<Self> {
+        let tenant = tenant.or_else(|| (class != TrafficClass::Jobs).then(joint_tenant))?;
+        Some(Self { tenant, class })
+    }
 }
 
 /// The requests that wait for one connection.

@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use meshwork::Client;
 use meshwork::live::Topic;
 use meshwork::prelude::*;
+use meshwork::{Client, Limit, LimitTarget};
 use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
 use meshwork_protocol::store::nodes::relay::SWAP_BYTES;
 use meshwork_test_support::stores::SERVER;
@@ -282,6 +282,27 @@ async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_signals() {
         node.call(job.run_after(Duration::from_millis(1))).await.unwrap();
     };
     assert!(units_ahead(writes, 64, flood, probe).await <= AHEAD_OF_JOB + BATCH);
+}
+
+#[actix::test]
+async fn cancellations_pauses_and_limits_wait_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        let job = Enqueue::new(&Work::Nothing).tenant("quiet").run_after(Duration::from_hours(1));
+        node.cancel(&node.enqueue(job).await.unwrap()).await.unwrap();
+        node.pause_queue("other").await.unwrap();
+        node.set_limit(LimitTarget::tenant("other"), Limit::new().concurrency(1)).await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= 4 * BATCH);
+}
+
+#[actix::test]
+async fn quiet_output_waits_for_few_batches_of_output() {
+    let writes = Writes { event: "INSERT ON meshwork.output", text: "body" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Output).await;
+    let probe = async |node: &Mesh| job(node, "quiet", Work::Line).await;
+    assert!(units_ahead(writes, 16, flood, probe).await <= AHEAD_OF_JOB + 2 * BATCH);
 }
 
 /// The quiet tenant's output waits for the node's previous write, which has the busy tenant's lines.

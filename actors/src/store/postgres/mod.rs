@@ -406,7 +406,9 @@ tasks! {
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     Bulk, Write: ReadStepTimes, ReadChildEntries, FindBusySteps, FindCompensated;
     // These requests must be ordered after the job changes that the node sent earlier.
-    Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
+    Jobs, Write: Route, NoteProgress, Retire;
+    // On the bulk connection, these actions could wait behind an import or a slow listing.
+    Jobs, Write: Cancel, SetPaused, SetLimit;
     // On the jobs connection, writing a node's report neither delays a lease renewal nor keeps the
     // bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;

@@ -1,6 +1,7 @@
 //! The requests that cancel jobs.
 
 use crate::id::{JobId, NodeId};
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// A request to cancel jobs.
@@ -19,6 +20,7 @@ pub struct Cancel {
 
 impl Request for Cancel {
     type Response = Cancelled;
+    const CLASS: TrafficClass = TrafficClass::Control;
 }
 
 /// The outcome of a [`Cancel`]. Unknown and already finished jobs are in neither list.

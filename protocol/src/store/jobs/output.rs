@@ -68,6 +68,7 @@ pub struct ReadOutput {
 
 impl Request for ReadOutput {
     type Response = Vec<OutputChunk>;
+    const CLASS: TrafficClass = TrafficClass::Output;
 }
 
 /// A selection of chunks.

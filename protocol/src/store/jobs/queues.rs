@@ -3,6 +3,7 @@
 use crate::id::{HandlerName, QueueName};
 pub use crate::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
 use crate::sorted::SortedMap;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// Pauses or resumes a queue, which need not have had a job yet.
@@ -21,6 +22,7 @@ pub struct SetPaused {
 impl Request for SetPaused {
     /// Whether the request changed the queue's state.
     type Response = bool;
+    const CLASS: TrafficClass = TrafficClass::Control;
 }
 
 /// Checks whether a job has been enqueued in a queue. A store may forget a queue once all of its

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::bounds::KEY_BYTES_MAX;
 use crate::id::{QueueName, Tenant};
 use crate::job::JobSpec;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// The largest concurrency, rate and burst of a mesh-wide limit. The store counts in microseconds,
@@ -334,6 +335,7 @@ pub struct SetLimit {
 impl Request for SetLimit {
     /// Whether the stored rule changed.
     type Response = bool;
+    const CLASS: TrafficClass = TrafficClass::Control;
 }
 
 /// Lists the rules with their use and backlog.

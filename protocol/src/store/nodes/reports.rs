@@ -10,6 +10,7 @@ use crate::id::{Generation, NodeId, Owner, QueueName};
 use crate::member::{Member, MemberState};
 use crate::obstacle::Exclusion;
 use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 use crate::survey::JobScope;
 
@@ -84,6 +85,7 @@ pub struct RequestDrain {
 impl Request for RequestDrain {
     /// Whether the node has a live lease, even one that was already marked.
     type Response = bool;
+    const CLASS: TrafficClass = TrafficClass::Control;
 }
 
 /// The state and recent work of one node. Returned by `Mesh::nodes`.
