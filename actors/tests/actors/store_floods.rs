@@ -66,7 +66,7 @@ impl Node {
 
 async fn requests_ahead(flood: &(Tenant, Kind), probe: &(Tenant, Kind)) -> usize {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(&folder.path().join("jobs.db"), &SqliteOptions::default());
+    let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
     // On this thread, the store handles no request until all have been sent.
     let store = StoreHandle::of(&store.unwrap().start_fair().into_addr());
     let [owner] = register(&store, ["a"]).await;
