@@ -41,7 +41,7 @@ const JOINT_TENANT: &str = "several tenants";
 pub enum TrafficClass {
     /// Inserts, claims, starts, steps, results, and every request of no other class.
     Jobs,
-    /// Signals. Those to a job id have the [`joint_tenant`], and must not delay its claims.
+    /// Signals. Those to a job id have the [`joint_tenant`], like claims, which they must not delay.
     Signals,
     /// Reads and writes of jobs' output.
     Output,
@@ -224,11 +224,6 @@ impl<T> FairQueue<T> {
 /// the earlier requests of those tenants, so it must not depend on one that is unanswered.
 pub fn joint_tenant() -> Tenant {
     Tenant::reserved(JOINT_TENANT)
-}
-
-/// Returns the [`sole_tenant`] of a request's parts, or else the [`joint_tenant`].
-pub fn tenant_or_joint<'a>(tenants: impl IntoIterator<Item = &'a Tenant>) -> Tenant {
-    sole_tenant(tenants).unwrap_or_else(joint_tenant)
 }
 
 /// Returns the tenant that all parts of a request belong to, if there is one.

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::durable::host::{HostRequest, Response};
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
-use meshwork_protocol::store::fair_queue::{joint_tenant, tenant_or_joint};
+use meshwork_protocol::store::fair_queue::{joint_tenant, sole_tenant};
 use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Lookup, NextDue, Release, Route, Start,
 };
@@ -37,13 +37,13 @@ impl StoreRecipients {
         match request {
             HostRequest::Lookup(it) => self.lookup.call(it).map(Response::Lookup).boxed(),
             HostRequest::Open(it) => {
-                let tenant = tenant_or_joint(it.turns.iter().map(|turn| &turn.key.tenant));
-                self.open.call_for(Some(tenant), it).map(Response::Open).boxed()
+                let tenant = sole_tenant(it.turns.iter().map(|turn| &turn.key.tenant));
+                self.open.call_for(tenant, it).map(Response::Open).boxed()
             }
             HostRequest::Close(it) => {
                 let (live, turns) = (self.live.clone(), it.turns.clone());
-                let tenant = tenant_or_joint(turns.iter().map(|turn| &turn.key.tenant));
-                let closed = self.close.call_for(Some(tenant), it).map(move |closed| {
+                let tenant = sole_tenant(turns.iter().map(|turn| &turn.key.tenant));
+                let closed = self.close.call_for(tenant, it).map(move |closed| {
                     live.announce_turns(&turns, closed.as_deref().unwrap_or_default());
                     Response::Close(closed)
                 });
