@@ -10,8 +10,8 @@ use meshwork_protocol::fair::Contention;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::output::bounds::RETRY_AFTER;
+use meshwork_protocol::output::budget::{SHARE_BYTES, WriteBudget};
 use meshwork_protocol::output::writer::OutputWriter;
-use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
 use meshwork_protocol::store::fair_queue::sole_tenant;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
 use meshwork_protocol::store::{StoreError, StoreResult};
@@ -23,12 +23,6 @@ use crate::live::handle::Live;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::store::messages::StoreRecipient;
-
-/// Once a write has reached this size, no more output chunks are added to it. A larger write would
-/// delay the starts and completions of jobs.
-const WRITE_BYTES: usize = 1 << 20;
-/// One tenant's share of a commit, in bytes of output.
-const SHARE_BYTES: usize = SHARED_BATCH_UNITS * 1_024;
 
 /// The interval between a node's writes of output, unless a handler is waiting for a flush. It
 /// trades some latency for fewer commits, and is shorter than one screen refresh.
@@ -219,23 +213,17 @@ fn interleave_tenants(due: &mut VecDeque<Queued>) {
     due.extend(rounds.into_iter().flatten());
 }
 
-/// Builds a request with one chunk per queued attempt, in queue order, up to the size limit. New
-/// output waits for the whole request, so while tenants share the writer, each adds only its share.
+/// Builds a request with one chunk per queued attempt, in queue order, as far as there is room.
 fn next_request(due: &VecDeque<Queued>, is_shared: bool) -> AppendOutput {
-    let (mut chunks, mut bytes, mut by_tenant) = (Vec::new(), 0, HashMap::new());
+    let (mut chunks, mut budget) = (Vec::new(), WriteBudget::new(is_shared));
     for output in due.iter().flat_map(|it| &it.0) {
-        let own_bytes = by_tenant.entry(&output.tenant).or_insert(0_usize);
-        if is_shared && *own_bytes >= SHARE_BYTES {
+        if !budget.has_room(&output.tenant) {
             break;
         }
         let writer = &mut output.state().writer;
         let chunk = writer.chunk().expect("a queued attempt has unstored entries");
-        *own_bytes += chunk.body.len();
-        bytes += chunk.body.len();
+        budget.add(&output.tenant, chunk.body.len());
         chunks.push((output.claim, chunk, writer.keeps_from()));
-        if bytes >= WRITE_BYTES {
-            break;
-        }
     }
     AppendOutput { chunks }
 }

@@ -22,8 +22,9 @@ use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 /// The maximum size of one item as JSON. A chunk with such an item still fits into an announcement.
 pub const ITEM_BYTES_MAX: usize = 256 << 10;
 /// Once a chunk of output has reached this size, no more entries are added to it. A handler with
-/// this many unstored bytes waits for the store.
-pub const CHUNK_BYTES: u64 = 256 << 10;
+/// this many unstored bytes waits for the store. A chunk is never split, so this also bounds how
+/// much output another tenant's request waits for.
+pub const CHUNK_BYTES: u64 = 128 << 10;
 
 /// The limit that an item exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -227,9 +228,11 @@ impl OutputWriter {
                 entries.push(unsent.entry);
             }
             let next = self.stored.0 + entries.len() as u64;
-            let body =
-                serde_json::to_string(&ChunkBody { run: self.run, base: self.base, entries });
-            let body = body.expect("names, numbers and JSON values are JSON").into();
+            // Leave room for the names of the fields, so that the buffer rarely has to grow.
+            let mut json = Vec::with_capacity(2 * (bytes - self.stored.1) as usize);
+            let body = ChunkBody { run: self.run, base: self.base, entries };
+            serde_json::to_writer(&mut json, &body).expect("names, numbers and values are JSON");
+            let body = str::from_utf8(&json).expect("JSON is text").into();
             self.in_flight = Some(OutputChunk { next, bytes, is_outline, body });
         }
         self.in_flight.clone()

@@ -11,16 +11,18 @@ DECLARE
     overfull integer[];
     i integer;
 BEGIN
+    -- The bodies are large, so they are not copied into `given`.
     WITH given AS MATERIALIZED (
         SELECT u.*, s.is_marked
-        FROM unnest(ids, tokens, offsets, sizes, outlines, bodies) WITH ORDINALITY u(id, token, next_offset, bytes, is_outline, body, nth)
+        FROM unnest(ids, tokens) WITH ORDINALITY u(id, token, nth)
         LEFT JOIN LATERAL (
             SELECT s.has_output IS TRUE AS is_marked FROM meshwork.job_states s
             WHERE s.id = u.id AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE SKIP LOCKED
         ) s ON true
     ),
     stored AS (
-        INSERT INTO meshwork.output SELECT g.id, g.next_offset, g.bytes, g.is_outline, g.body FROM given g WHERE g.is_marked IS NOT NULL
+        INSERT INTO meshwork.output SELECT g.id, offsets[g.nth], sizes[g.nth], outlines[g.nth], bodies[g.nth]
+        FROM given g WHERE g.is_marked IS NOT NULL
         ON CONFLICT DO NOTHING
     )
     SELECT
