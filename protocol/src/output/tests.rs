@@ -7,7 +7,9 @@ use serde_json::value::to_raw_value;
 
 use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry};
-use super::writer::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OutputWriter, TooLarge};
+use super::writer::{
+    CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OutputWriter, TooLarge, UNSTORED_BYTES,
+};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StepRecord;
@@ -112,7 +114,7 @@ fn output_size_limit_counts_only_the_current_items_of_the_current_run() {
     );
     let large = item(CHUNK_BYTES as usize - ITEM_OVERHEAD);
     while writer.emit(None, large.clone()).is_ok() {
-        assert!(writer.is_ahead());
+        assert_eq!(writer.is_ahead(), writer.unstored().end * CHUNK_BYTES >= UNSTORED_BYTES);
     }
     flush(&mut writer, &mut log);
     assert_eq!(log.len() as u64, OUTPUT_BYTES_MAX / CHUNK_BYTES);

@@ -21,10 +21,11 @@ use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 
 /// The maximum size of one item as JSON. A chunk with such an item still fits into an announcement.
 pub const ITEM_BYTES_MAX: usize = 256 << 10;
-/// Once a chunk of output has reached this size, no more entries are added to it. A handler with
-/// this many unstored bytes waits for the store. A chunk is never split, so this also bounds how
-/// much output another tenant's request waits for.
+/// Once a chunk of output has reached this size, no more entries are added to it. A chunk is never
+/// split, so other tenants' requests wait for all of it.
 pub const CHUNK_BYTES: u64 = 128 << 10;
+/// A handler with this many unstored bytes waits for the store.
+pub const UNSTORED_BYTES: u64 = 256 << 10;
 
 /// The limit that an item exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -213,7 +214,7 @@ impl OutputWriter {
 
     /// Returns `true` if the handler should wait for the store.
     pub fn is_ahead(&self) -> bool {
-        self.bytes - self.stored.1 >= CHUNK_BYTES
+        self.bytes - self.stored.1 >= UNSTORED_BYTES
     }
 
     /// Returns the chunk to write. It stays the same until it is [confirmed](Self::confirm).

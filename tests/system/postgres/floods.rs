@@ -173,7 +173,7 @@ async fn edit(node: &Mesh, tenant: &str, key: usize, bytes: usize) {
     node.call(Document::message(key.to_string(), &Edit(bytes)).tenant(tenant)).await.unwrap();
 }
 
-/// The largest batch of these floods: one request with a full chunk of output.
+/// An upper bound of a batch in these floods: a share, and one request of 200 KB beyond it.
 const BATCH: usize = 300;
 
 /// A job takes at most three commits, and each waits for one batch.
@@ -330,7 +330,8 @@ async fn two_quiet_tenants_with_output_wait_for_few_batches_of_large_steps() {
 async fn quiet_job_waits_for_few_batches_of_output() {
     let writes = Writes { event: "INSERT ON meshwork.output", text: "body" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Output).await;
-    assert!(units_ahead(writes, 16, flood, quiet_job).await <= AHEAD_OF_JOB);
+    // Each of the job's commits waits for one chunk, which has 14 of these items.
+    assert!(units_ahead(writes, 16, flood, quiet_job).await <= 3 * 140);
 }
 
 #[actix::test]
