@@ -16,6 +16,7 @@ use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
 use serde_json::value::RawValue;
 
 use super::Admin;
+use crate::store::messages::StoreRequest;
 
 fn check_version(state: &State, expected: ActorVersion) -> Result<(), ActorError> {
     let found = ActorVersion::of(state);
@@ -75,7 +76,8 @@ impl Admin<'_> {
     /// Reads only the committed record of an actor.
     pub async fn actor_state(self, tenant: &Tenant, address: &str) -> StoreResult<State> {
         let Ok(key) = checked_key(tenant, address) else { return Ok(State::default()) };
-        self.state(key).await
+        let store = ReadSerialChunk::recipient(self.store);
+        Ok(store.call_for(Some(tenant.clone()), ReadSerialChunk::state(key)).await?.0)
     }
 
     /// Replaces the state of an actor if it has the `expected` version, and returns the new version.

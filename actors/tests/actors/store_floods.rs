@@ -10,13 +10,18 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{Owner, Tenant};
-use meshwork_protocol::store::Insert;
+use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::actors::turns::CloseTurns;
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::flows::signals::PostSignal;
-use meshwork_protocol::store::jobs::output::{AppendOutput, OutputChunk};
+use meshwork_protocol::store::inspect::actors::{ReadActors, ReadVersions};
+use meshwork_protocol::store::jobs::output::{
+    AppendOutput, OutputChunk, ReadOutputEnds, ReadRevisions,
+};
+use meshwork_protocol::store::{Insert, Lookup, ReadJob, ReadPrerequisites};
 use meshwork_test_support::stores::turn_requests::calling;
 use meshwork_test_support::stores::*;
+use tokio::try_join;
 
 /// The size of each request of a flood. It exceeds a tenant's share of a commit.
 const FLOOD_UNITS: u64 = 100;
@@ -27,6 +32,8 @@ enum Kind {
     Output,
     Signal,
     Turns,
+    /// The short reads of an application, which name no tenant.
+    Reads,
 }
 
 struct Node {
@@ -59,6 +66,20 @@ impl Node {
             Kind::Turns => {
                 let turns = ids.map(|n| Arc::new(calling(n, &n.to_string()))).collect();
                 self.call(tenant, CloseTurns { owner, turns }).await;
+            }
+            Kind::Reads => {
+                let (store, job) = (&self.store, spec(0).id);
+                let keys = vec![StateKey { tenant: tenant.clone(), key: "key".into() }];
+                try_join!(
+                    store.call(Lookup { jobs: vec![job] }),
+                    store.call(ReadJob { job }),
+                    store.call(ReadPrerequisites { job, from: 0, max: 1 }),
+                    store.call(ReadOutputEnds { jobs: vec![job] }),
+                    store.call(ReadRevisions { jobs: vec![job], since: None }),
+                    store.call(ReadVersions { keys: keys.clone() }),
+                    store.call(ReadActors { keys, messages_max: 1, bytes_max: 0 }),
+                )
+                .unwrap();
             }
         }
     }
@@ -96,7 +117,8 @@ async fn request_waits_for_at_most_one_commit_of_any_other_account() {
     let floods = kinds.map(|kind| (busy.clone(), kind));
     for flood in floods.iter().chain([&(joint_tenant(), Kind::Signal)]) {
         let others = kinds.map(|kind| (quiet.clone(), kind));
-        let probes = [&others[..], &floods, &[(joint_tenant(), Kind::Jobs)]].concat();
+        let joint = [Kind::Jobs, Kind::Reads].map(|kind| (joint_tenant(), kind));
+        let probes = [&others[..], &floods, &joint].concat();
         for probe in probes.iter().filter(|probe| *probe != flood) {
             let ahead = requests_ahead(flood, probe).await;
             assert!(ahead <= 1, "{probe:?} has waited for {ahead} requests of {flood:?}");

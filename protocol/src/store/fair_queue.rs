@@ -47,6 +47,9 @@ pub enum TrafficClass {
     Output,
     /// Reads and commits of actors' turns.
     Turns,
+    /// Short reads that applications wait for, such as of a job's status. They need not see writes
+    /// that are still unanswered.
+    Reads,
     /// Cancellations, pauses, limits and drains, which are the remedies for a flood.
     Control,
 }

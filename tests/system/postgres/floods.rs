@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{Either, join_all, select};
 use meshwork::live::Topic;
 use meshwork::prelude::*;
-use meshwork::{Client, Limit, LimitTarget};
+use meshwork::{Client, Limit, LimitTarget, Tenant};
 use meshwork_protocol::store::bounds::SHARED_BATCH_UNITS;
 use meshwork_protocol::store::nodes::relay::SWAP_BYTES;
 use meshwork_test_support::stores::SERVER;
@@ -295,6 +295,16 @@ async fn cancellations_pauses_and_limits_wait_for_few_batches_of_large_steps() {
         node.set_limit(LimitTarget::tenant("other"), Limit::new().concurrency(1)).await.unwrap();
     };
     assert!(units_ahead(writes, 32, flood, probe).await <= 4 * BATCH);
+}
+
+#[actix::test]
+async fn read_of_a_quiet_actor_waits_for_few_batches_of_large_steps() {
+    let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
+    let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
+    let probe = async |node: &Mesh| {
+        node.actor_state::<Document>(&Tenant::new("quiet").unwrap(), "0").await.unwrap();
+    };
+    assert!(units_ahead(writes, 32, flood, probe).await <= BATCH);
 }
 
 #[actix::test]

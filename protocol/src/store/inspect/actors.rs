@@ -4,6 +4,7 @@
 use crate::id::{HandlerName, JobId};
 use crate::sorted::SortedMap;
 use crate::store::actors::state::{State, StateKey};
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
@@ -63,6 +64,7 @@ pub struct ReadActors {
 impl Request for ReadActors {
     /// One row per key, in request order, until `bytes_max` is exceeded.
     type Response = Vec<ActorRow>;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 impl ReadActors {
@@ -94,6 +96,7 @@ pub struct ReadVersions {
 impl Request for ReadVersions {
     /// The versions in request order, with 0 for an actor without a state.
     type Response = Vec<i64>;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// The stored data of one actor.

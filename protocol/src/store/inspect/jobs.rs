@@ -9,6 +9,7 @@ use crate::id::{HandlerName, JobId, NodeId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::options::EnqueueOptions;
 use crate::progress::Progress;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::jobs::attempts::AttemptRecord;
 use crate::store::nodes::recovery::Charges;
 use crate::store::request::Request;
@@ -60,6 +61,7 @@ pub struct ReadJob {
 
 impl Request for ReadJob {
     type Response = Option<JobRecord>;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// The full record of a job in the store, including its arguments, result and error history.

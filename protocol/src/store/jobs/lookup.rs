@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::id::JobId;
 use crate::job::{FinalCause, JobState, Recorded};
 use crate::progress::Progress;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// Reads the status of jobs by id.
@@ -17,6 +18,7 @@ pub struct Lookup {
 impl Request for Lookup {
     /// The jobs that are known, in the order of the request.
     type Response = Vec<JobRow>;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// The current status of a job in the store.

@@ -112,6 +112,7 @@ pub struct ReadOutputEnds {
 
 impl Request for ReadOutputEnds {
     type Response = Vec<Option<u64>>;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// Reads a number for each job, called its *revision*. The revision changes whenever the job's
@@ -136,6 +137,7 @@ pub struct Revisions {
 
 impl Request for ReadRevisions {
     type Response = Revisions;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// Derives a revision from a job's values, for a store whose rows have no version.

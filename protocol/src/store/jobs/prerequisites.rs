@@ -30,6 +30,7 @@ use super::insert::{Inserted, NewJob};
 use super::lookup::JobRow;
 use crate::id::JobId;
 use crate::job::Prerequisite;
+use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// The maximum number of jobs in one page of prerequisites. Each result can be up to 1 MiB, though
@@ -51,6 +52,7 @@ pub struct ReadPrerequisites {
 
 impl Request for ReadPrerequisites {
     type Response = PrerequisitePage;
+    const CLASS: TrafficClass = TrafficClass::Reads;
 }
 
 /// One page of a job's prerequisites.
