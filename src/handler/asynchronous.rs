@@ -12,8 +12,6 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
-#[cfg(feature = "postgres-no-provider")]
-use super::steps::ancestry::check_result;
 use super::steps::declared::context::FLOW;
 use super::steps::declared::engine;
 use super::steps::declared::tries::StepDefaults;
@@ -87,6 +85,14 @@ fn end_of_flow<J: Job>(cx: &JobContext, returned: Result<J::Output, JobError>) -
     end
 }
 
+/// Converts the result of a handler. This is compiled once per job type, not for each handler.
+fn into_end<J: Job>(
+    running: LocalBoxFuture<'static, Result<J::Output, JobError>>,
+    cx: JobContext,
+) -> LocalBoxFuture<'static, AttemptEnd> {
+    Box::pin(running.map(move |it| end_of_flow::<J>(&cx, it)))
+}
+
 pub(crate) struct TypedRunner<J, Args, H> {
     handler: H,
     options: JobOptions,
@@ -125,15 +131,12 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> HandlerRunner for TypedRunne
             #[cfg(feature = "postgres-no-provider")]
             Ok(job) if self.is_transacted => {
                 let handler = self.handler.clone();
-                Box::pin(transaction::run(attempt, limit, async move |attempt| {
-                    let cx = JobContext(attempt);
-                    let end = end_of_flow::<J>(&cx, handler.call(job, &cx).await);
-                    check_result(&cx, end).await
-                }))
+                let call = move |cx| into_end::<J>(handler.call(job, &cx), cx);
+                Box::pin(transaction::run(attempt, limit, Box::new(call)))
             }
             Ok(job) => {
                 let cx = JobContext(attempt);
-                Box::pin(self.handler.call(job, &cx).map(move |it| end_of_flow::<J>(&cx, it)))
+                into_end::<J>(self.handler.call(job, &cx), cx)
             }
             Err(end) => Box::pin(std::future::ready(end)),
         }

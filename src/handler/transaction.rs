@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::runner::Attempt;
 use meshwork_actors::store::postgres::{JobTransaction, Transactions};
@@ -13,7 +14,9 @@ use meshwork_protocol::encoding::phrases::COMMIT_FAILED;
 use meshwork_protocol::job::AttemptEnd;
 use tokio_postgres::Client;
 
+use super::JobContext;
 use super::not_started::not_started;
+use super::steps::ancestry::check_result;
 
 /// A handler argument that provides an open transaction on the node's PostgreSQL database.
 ///
@@ -61,13 +64,16 @@ impl fmt::Debug for PgTransaction {
     }
 }
 
+/// A handler with its job. Its type is erased so that [`run`] is compiled once, not for each handler.
+type BoxedHandler = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, AttemptEnd>>;
+
 /// Runs a handler in a transaction, and commits or rolls back according to its result. The timeout
 /// starts once the transaction has begun. If the node has lost its last connection since it took
 /// the job, the job is postponed. An at-most-once job cannot start again, so it waits instead.
 pub(super) async fn run(
     attempt: Attempt,
     limit: Option<Duration>,
-    handler: impl AsyncFnOnce(Attempt) -> AttemptEnd,
+    handler: BoxedHandler,
 ) -> AttemptEnd {
     let Some(transactions) = attempt.extensions.get::<Transactions>() else {
         return AttemptEnd::Permanent(
@@ -89,12 +95,16 @@ pub(super) async fn run(
 async fn run_in(
     transaction: JobTransaction,
     attempt: Attempt,
-    handler: impl AsyncFnOnce(Attempt) -> AttemptEnd,
+    handler: BoxedHandler,
 ) -> AttemptEnd {
     let retry = |error| AttemptEnd::Retry { error, after: None };
     let transaction = Arc::new(transaction);
     let extensions = attempt.extensions.with(PgTransaction(transaction.clone()));
-    let end = handler(Attempt { extensions, ..attempt }).await;
+    let end = {
+        let cx = JobContext(Attempt { extensions, ..attempt });
+        let end = handler(cx.clone()).await;
+        check_result(&cx, end).await
+    };
     if Arc::strong_count(&transaction) > 1 {
         // Yield, so that tasks which the handler has aborted drop their clones of the transaction.
         tokio::task::yield_now().await;
