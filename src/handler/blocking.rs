@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn blocking_job_loses_no_attempt_if_no_thread_is_available() {
         let end = |at_most_once| {
             let (begins, begun) = oneshot::channel();
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(end(true).await, AttemptEnd::Retry { error: text, after: None });
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn panic_in_started_handler_ends_the_attempt_as_panicked() {
         let (begins, begun) = oneshot::channel();
         begins.send(()).unwrap();

@@ -317,7 +317,7 @@ mod tests {
         assert_send(crate::Client::connect(Store::memory()));
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn node_stops_with_the_name_of_whichever_internal_actor_died() {
         let mut ended = Vec::new();
         while let Some((actor, reason)) = stop_actor(ended.len()).await {
@@ -347,7 +347,7 @@ mod tests {
         Ok(())
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn handler_can_enqueue_before_start_returns() {
         let builder = Mesh::builder("a").job(relay);
         let (started, _) = start_actors(builder.config, builder.program).await.expect("it starts");

@@ -147,7 +147,7 @@ mod tests {
         std::future::pending().await
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn change_request_is_logged_with_its_user_even_if_the_connection_closes() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let log = tracing_subscriber::fmt().with_writer(file.clone()).with_ansi(false);

@@ -93,7 +93,7 @@ pub(crate) async fn recorded() -> WiringRecord {
 /// The store actors that the test's node does not start.
 const DATABASES: [&str; 2] = ["PostgresStore", "SqliteStore"];
 
-#[actix::test]
+#[test_macros::actix]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
 async fn actor_table_matches_wiring() {
     let record = recorded().await;
@@ -127,7 +127,7 @@ fn the_overview_lists_the_same_actors_and_arbiters_as_the_full_table() {
     assert_eq!(overview, full, "ARCHITECTURE.md (left) and {RUNTIME} (right)");
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
 async fn shared_state_table_matches_wiring() {
     let record = recorded().await;
@@ -146,7 +146,7 @@ async fn shared_state_table_matches_wiring() {
 }
 
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn actor_table_matches_wiring_of_standalone_passes() {
     let directory = tempfile::tempdir().unwrap();
     let rows = rows();

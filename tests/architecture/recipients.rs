@@ -111,7 +111,7 @@ fn last(path: &syn::Path) -> String {
     path.segments.last().unwrap().ident.to_string()
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
 async fn wiring_record_lists_every_recipient_of_every_actor() {
     let mut recorded_of: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();

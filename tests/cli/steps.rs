@@ -23,7 +23,7 @@ async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
     cx.sleep("wait", Duration::from_secs(84 * 3_600)).await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn command_line_and_dashboard_list_the_steps_of_a_job() {
     let temp = tempfile::tempdir().expect("a folder");
     let store = Store::sqlite(temp.path().join("meshwork.db"));
@@ -55,7 +55,7 @@ async fn command_line_and_dashboard_list_the_steps_of_a_job() {
     assert_eq!(served["steps"][0], *charge);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn following_a_job_prints_its_output_and_exits_according_to_its_outcome() {
     let temp = tempfile::tempdir().expect("a folder");
     let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
@@ -84,7 +84,7 @@ async fn following_a_job_prints_its_output_and_exits_according_to_its_outcome() 
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn following_a_job_redacts_its_output_items_and_its_result() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Pay;

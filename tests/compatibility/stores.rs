@@ -71,7 +71,7 @@ fn add_actor(file: &rusqlite::Connection) {
     file.execute("INSERT INTO meshwork_states VALUES ('default', 'k', 7, 'v7')", []).unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_from_sqlite_schema_8_keeps_actor_states_timers_and_message_ids() {
     let folder = tempfile::tempdir().unwrap();
     let copy = folder.path().join("jobs.db");

@@ -45,7 +45,7 @@ async fn all<J: Job>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<J::Output> {
     ended.into_iter().map(|outcome| outcome.unwrap().into_result().unwrap()).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_that_blocks_its_thread_delays_only_its_own_job_type() {
     let (release, held) = channel::<()>();
     let placement = Placement::default().tenant_arbiters(3);
@@ -82,7 +82,7 @@ fn unlucky(_: Unlucky) -> Result<(), JobError> {
     panic!("thirteen");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn blocking_handlers_run_on_own_threads_and_report_panics() {
     let mesh = Mesh::builder("worker-1").slots(2).blocking_threads(2);
     let mesh = mesh.data(Barrier::new(2)).job_blocking(meets).job_blocking(unlucky);
@@ -96,7 +96,7 @@ async fn blocking_handlers_run_on_own_threads_and_report_panics() {
     mesh.shutdown(Duration::from_secs(10)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
     let mesh = Mesh::builder("worker-1").slots(16).blocking_threads(1);
     let short = JobOptions::new().timeout(Duration::from_secs(2)).max_attempts(1);
@@ -111,13 +111,13 @@ async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
     mesh.shutdown(Duration::from_secs(10)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_fails_to_start_if_a_blocking_handler_needs_unregistered_data() {
     let error = Mesh::builder("worker-1").job_blocking(meets).start().await.unwrap_err();
     assert!(error.to_string().contains("Barrier"), "{error}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tenant_metrics_stay_bounded_with_many_tenants() {
     const JOBS: usize = 1_000;
     let mesh = Mesh::builder("worker-1").job(brief).start().await.unwrap();

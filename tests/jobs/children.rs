@@ -50,7 +50,7 @@ async fn leaves(test: &TestMesh) -> Vec<String> {
     leaves.map(|it| format!("{} of {}", it.job.0, it.summary.tenant)).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retried_parent_does_not_enqueue_its_children_again() {
     let test = TestMesh::start(node().job(parent)).await.unwrap();
     test.mesh().enqueue(Enqueue::new(&Parent).tenant("acme")).await.unwrap();
@@ -61,7 +61,7 @@ async fn retried_parent_does_not_enqueue_its_children_again() {
     assert_eq!(leaves(&test).await, [&children[..], &["plain of default"; 2]].concat());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn test_context_enqueues_children_with_stable_ids() {
     let test = TestMesh::start(node()).await.unwrap();
     let id: JobId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
@@ -76,7 +76,7 @@ async fn test_context_enqueues_children_with_stable_ids() {
     assert!(error.to_string().contains("TestMesh::context"), "{error}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_can_enqueue_a_batch_while_its_node_drains() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::sqlite(folder.path().join("jobs.db"));

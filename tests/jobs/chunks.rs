@@ -69,7 +69,7 @@ async fn run(mesh: &Mesh, jobs: &[Enqueue<Word>]) -> String {
     results.into_iter().map(|it| it.unwrap_or_else(|_| "-".into())).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failing_job_does_not_fail_rest_of_chunk() {
     let (mesh, log) =
         start(JobOptions::new().chunk(3, HOUR / 60).timeout(Duration::from_millis(200))).await;
@@ -83,7 +83,7 @@ async fn failing_job_does_not_fail_rest_of_chunk() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn chunk_excludes_cancelled_jobs_and_jobs_of_other_tenants() {
     // The cancelled job still counts towards the chunk's size, because the node only detects the
     // cancellation when it starts the job.
@@ -105,7 +105,7 @@ async fn chunk_excludes_cancelled_jobs_and_jobs_of_other_tenants() {
     assert_eq!(log.take(), ["cancel a b"], "a shutdown returns the jobs of a filling chunk");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn chunk_size_respects_the_byte_and_concurrency_limits() {
     let (mesh, log) = start(JobOptions::new().chunk(99, Duration::from_millis(100))).await;
     mesh.set_limit(LimitTarget::key("k"), Limit::new().concurrency(2)).await.unwrap();
@@ -127,7 +127,7 @@ async fn await_unstarted(mesh: &Mesh, job: &Ticket<Word>, state: JobState) {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn chunk_uses_one_slot_of_its_queue() {
     let node = Mesh::builder("a").queue_slots("default", 1);
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
@@ -137,7 +137,7 @@ async fn chunk_uses_one_slot_of_its_queue() {
     assert_eq!(log.take(), vec![["a"; 100].join(" "); 2]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pause_and_retry_apply_to_jobs_that_wait_for_a_batch_to_fill() {
     let (mesh, log) = start(JobOptions::new().chunk(3, HOUR / 60)).await;
     let paused = mesh.enqueue(word("paused").queue("mail")).await.unwrap();
@@ -152,7 +152,7 @@ async fn pause_and_retry_apply_to_jobs_that_wait_for_a_batch_to_fill() {
     await_unstarted(&mesh, &paused, JobState::Queued).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn shutdown_releases_jobs_that_wait_for_a_batch_to_fill() {
     let (store, options) = (shared_store(), JobOptions::new().chunk(2, HOUR / 60));
     let (first, _) = start_node(Mesh::builder("a").store(store.clone()), options.clone()).await;
@@ -166,7 +166,7 @@ async fn shutdown_releases_jobs_that_wait_for_a_batch_to_fill() {
     assert_eq!(log.take(), ["a a"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
     let node = Mesh::builder("a").tenants(TenantOptions::new().concurrency(2));
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
@@ -174,7 +174,7 @@ async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
     assert_eq!(log.take(), ["a a"; 3]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn expiring_job_does_not_wait_for_its_chunk_to_fill() {
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
     let running = mesh.enqueue(word("cancel").expires_in(HOUR / 120)).await.unwrap();
@@ -187,7 +187,7 @@ async fn expiring_job_does_not_wait_for_its_chunk_to_fill() {
     assert_eq!(log.take(), ["cancel", "a"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_concurrency_of_a_handler_limits_the_size_of_a_serial_chunk() {
     for (concurrency, calls) in [(1, vec!["a"; 4]), (2, vec!["a a"; 2]), (100, vec!["a a a a"])] {
         let (mesh, log) = start(JobOptions::new().concurrency(concurrency)).await;

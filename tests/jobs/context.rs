@@ -57,7 +57,7 @@ fn job(how: &str) -> Enqueue<Act> {
     Enqueue::new(&Act(how.into()))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_snoozed_at_shutdown_resumes_elsewhere_without_using_attempt() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));
@@ -72,7 +72,7 @@ async fn job_snoozed_at_shutdown_resumes_elsewhere_without_using_attempt() {
     second.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_snooze_is_not_reported_or_counted_as_a_failure() {
     let mesh = node("a").0.job(act).start().await.unwrap();
     let mut events = mesh.job_events(64);
@@ -109,7 +109,7 @@ async fn follow_up(
     Ok(cx.enqueue(job("succeeds")).await?.id())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_enqueued_by_handler_during_shutdown_runs_elsewhere() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));
@@ -134,7 +134,7 @@ async fn job_enqueued_by_handler_during_shutdown_runs_elsewhere() {
     second.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn custom_backoff_applies_to_failures_and_timeouts() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let ask = asked.clone();
@@ -173,7 +173,7 @@ impl AttemptHook for RecordingHook {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn hooks_run_before_and_after_every_attempt_despite_panics() {
     let noted = Arc::new(Mutex::new(Vec::new()));
     let (mesh, begun) = node("worker-1");
@@ -217,7 +217,7 @@ async fn relay(Relay(left): Relay, seen: Data<Traces>, cx: JobContext) -> Result
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn trace_context_propagates_to_enqueued_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let (traces, mut seen) = mpsc::unbounded_channel::<Option<TraceContext>>();
@@ -243,7 +243,7 @@ async fn count(_: Relay, cx: JobContext) -> Result<(), JobError> {
     std::future::pending().await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lookup_returns_latest_progress_of_running_job() {
     let mesh = Mesh::builder("worker-1").job(count).start().await.unwrap();
     let mut events = mesh.job_events(64);

@@ -40,7 +40,7 @@ fn edit(version: u32, quiet: Duration) -> Enqueue<Reindex> {
     Enqueue::new(&Reindex(version)).debounce("document/1", quiet)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn debounced_jobs_return_their_shared_outcome_on_any_node() {
     let (folder, (gate, mut begun)) = (tempfile::tempdir().unwrap(), gate(0));
     let node = |name| {
@@ -65,7 +65,7 @@ async fn debounced_jobs_return_their_shared_outcome_on_any_node() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn test_mesh_runs_a_debounced_job_once_its_maximum_delay_has_passed() {
     let ((gate, _begun), second) = (gate(9), Duration::from_secs(1));
     let test = TestMesh::start(Mesh::builder("test").data(gate).job(reindex)).await.unwrap();
@@ -84,7 +84,7 @@ async fn test_mesh_runs_a_debounced_job_once_its_maximum_delay_has_passed() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn options_that_contradict_debouncing_are_rejected() {
     let second = Duration::from_secs(1);
     let valid = || edit(1, second);

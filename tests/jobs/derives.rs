@@ -61,7 +61,7 @@ fn attributes_set_the_items_of_the_traits() {
     assert_eq!(Account::upgrade(1, "3").unwrap().0, 300);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_that_is_registered_once_handles_all_of_its_messages() {
     let nine = JobOptions::new().max_attempts(9);
     for (node, attempts) in
@@ -97,7 +97,7 @@ async fn submit_and_ask_accept_a_job_a_reference_and_a_request() {
     assert_eq!(test.run_until(asked).await.unwrap(), 9);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_refuses_two_job_types_with_one_name() {
     let deposit = async |Deposit(n)| Ok(n);
     for node in [

@@ -100,7 +100,7 @@ async fn after(test: &TestMesh, messages: &[&str], time: Duration) -> Option<Str
     text(test.mesh(), "k").await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_message_has_no_effects_and_does_not_block_actor() {
     let mesh = Arc::<OnceLock<Mesh>>::default();
     let test = TestMesh::start(node::<0>("a").data(mesh.clone())).await.unwrap();
@@ -133,7 +133,7 @@ async fn failed_message_has_no_effects_and_does_not_block_actor() {
     assert_eq!(text(mesh, "k").await.unwrap(), "a");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn timer_fires_once_unless_an_earlier_message_cancels_or_replaces_it() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
@@ -146,7 +146,7 @@ async fn timer_fires_once_unless_an_earlier_message_cancels_or_replaces_it() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn overdue_timers_and_messages_run_in_the_order_of_their_times() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     for priority in [-1, 1] {
@@ -159,7 +159,7 @@ async fn overdue_timers_and_messages_run_in_the_order_of_their_times() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn only_timers_that_will_fire_are_listed_and_stored() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     for _ in 0..3 {
@@ -176,7 +176,7 @@ async fn only_timers_that_will_fire_are_listed_and_stored() {
     assert!(test.enqueued::<Edit>().await.is_empty());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn repeating_timer_keeps_its_schedule_after_dead_message() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     after(&test, &["a every"], Duration::ZERO).await;
@@ -188,7 +188,7 @@ async fn repeating_timer_keeps_its_schedule_after_dead_message() {
     assert!(test.enqueued::<Edit>().await.is_empty());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_message_of_a_fired_timer_does_not_recreate_a_deleted_actor() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     after(&test, &["a every"], Duration::ZERO).await;
@@ -201,7 +201,7 @@ async fn the_message_of_a_fired_timer_does_not_recreate_a_deleted_actor() {
     assert_eq!(after(&test, &[], HOUR).await, None);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_sent_by_an_actor_keep_their_explicit_id_and_tenant() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["once once", "once"], HOUR).await, None, "sending changes no state");
@@ -210,7 +210,7 @@ async fn jobs_sent_by_an_actor_keep_their_explicit_id_and_tenant() {
     assert_eq!(text(test.mesh(), "other").await.unwrap(), "12");
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn actor_signals_reach_only_flows_of_the_same_tenant() {
     let flow = async |Flow, cx: JobContext| {
@@ -227,7 +227,7 @@ async fn actor_signals_reach_only_flows_of_the_same_tenant() {
     assert_eq!(test.outcome(&order).await, Some(Outcome::Succeeded("Some(Paid(7))".into())));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn state_that_does_not_round_trip_fails_only_its_message() {
     #[derive(Default, Serialize, Deserialize)]
     struct Gauge(Vec<Option<f64>>);
@@ -252,7 +252,7 @@ async fn state_that_does_not_round_trip_fails_only_its_message() {
     assert_eq!(gauge.unwrap().unwrap().0, [Some(1.0), None]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_runs_the_concurrent_calls_of_three_nodes_one_at_a_time() {
     let store = shared_store();
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -275,7 +275,7 @@ async fn actor_runs_the_concurrent_calls_of_three_nodes_one_at_a_time() {
     eventually("each message is counted once", counted).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_never_replies_or_fails_on_the_basis_of_a_stale_cached_state() {
     let store = shared_store();
     let start =
@@ -289,7 +289,7 @@ async fn actor_never_replies_or_fails_on_the_basis_of_a_stale_cached_state() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn messages_wait_for_a_node_that_can_read_or_upgrade_the_actor_state() {
     let store = shared_store();
     let start = async |node: MeshBuilder| node.store(store.clone()).start().await.unwrap();

@@ -174,7 +174,7 @@ async fn state_of(mesh: &Mesh, job: JobId) -> Option<(JobState, u32)> {
     mesh.lookup(vec![job]).await.unwrap().pop().map(|row| (row.state, row.attempts))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn repeated_call_gets_the_stored_reply_of_the_first_call() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
@@ -189,7 +189,7 @@ async fn repeated_call_gets_the_stored_reply_of_the_first_call() {
     assert_eq!(a.call(to(&key, &Pay::Now)).await.unwrap().cents, 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn call_with_an_idempotency_key_runs_once_and_without_a_claim() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
@@ -202,7 +202,7 @@ async fn call_with_an_idempotency_key_runs_once_and_without_a_claim() {
     assert_eq!(shop.log.take(), ["Now"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn calls_run_in_order_and_after_messages_that_were_enqueued_earlier() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
@@ -216,7 +216,7 @@ async fn calls_run_in_order_and_after_messages_that_were_enqueued_earlier() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn neither_full_slots_nor_slow_actors_delay_a_call() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
@@ -236,7 +236,7 @@ async fn neither_full_slots_nor_slow_actors_delay_a_call() {
     eventually("the backlog is done", async || a.metrics().jobs_succeeded == 2_322).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failing_actor_call_runs_its_handler_once_per_attempt() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
@@ -258,7 +258,7 @@ async fn failing_actor_call_runs_its_handler_once_per_attempt() {
     assert_eq!(a.call(to("k", &Pay::Now)).await.unwrap().cents, 2);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn slow_call_becomes_a_running_job_that_can_be_cancelled_or_drained() {
     let shop = Shop::new();
     let (a, ids) = (shop.start::<Till>("a", None).await, [JobId::new(), JobId::new()]);
@@ -285,7 +285,7 @@ async fn slow_call_becomes_a_running_job_that_can_be_cancelled_or_drained() {
     assert_eq!(shop.log.take(), ["Later"; 2]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn call_waits_while_queue_is_paused() {
     let shop = Shop::new();
     let (a, id) = (shop.start::<Till>("a", None).await, JobId::new());
@@ -301,7 +301,7 @@ async fn call_waits_while_queue_is_paused() {
     assert_eq!(tokio::join!(a.call(to("k", &Pay::Now).id(id)), operator).0.unwrap().cents, 2);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn limits_of_the_node_and_of_the_mesh_hold_for_calls() {
     let limited = async |is_of_mesh: bool| {
         let shop = Shop::new();
@@ -325,7 +325,7 @@ async fn limits_of_the_node_and_of_the_mesh_hold_for_calls() {
     tokio::join!(limited(false), limited(true));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn new_state_field_is_not_lost_on_older_nodes_or_after_a_rollback() {
     let shop = Shop::new();
     let new = shop.start::<NewTill>("new", None).await;
@@ -349,7 +349,7 @@ async fn new_state_field_is_not_lost_on_older_nodes_or_after_a_rollback() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn two_actor_types_cannot_have_the_same_name() {
     let started =
         Shop::new().builder("a").actor::<Till, Pay>().actor::<NewTill, Export>().start().await;
@@ -403,7 +403,7 @@ impl actix::Actor for Cashier {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_and_singletons_can_message_actors_during_a_drain() {
     let cases = [(true, false), (true, true), (false, false), (false, true)];
     join_all(cases.map(async |(is_job, has_peer)| {
@@ -435,7 +435,7 @@ async fn jobs_and_singletons_can_message_actors_during_a_drain() {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn call_reports_deadlock_only_if_callers_hold_all_permits() {
     async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
         shop.log.add("export");
@@ -476,7 +476,7 @@ async fn call_reports_deadlock_only_if_callers_hold_all_permits() {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_test_mesh_answers_the_calls_of_a_job() {
     let shop = Shop::new();
     shop.gate.close();
@@ -502,7 +502,7 @@ impl Handles<Audit> for Till {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler() {
     async fn flow(_: Export, cx: JobContext) -> Result<(), JobError> {
@@ -534,7 +534,7 @@ async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn draining_node_rejects_calls_to_ordinary_jobs() {
     async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
         shop.log.add("export");
@@ -555,7 +555,7 @@ async fn draining_node_rejects_calls_to_ordinary_jobs() {
     assert!(report.finished && shop.log.count("refused") == 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_key() {
     async fn caller(
         _: Export,
@@ -580,7 +580,7 @@ async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_k
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn load_shedding_rejects_actor_messages_of_an_overloaded_tenant() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
@@ -605,7 +605,7 @@ async fn load_shedding_rejects_actor_messages_of_an_overloaded_tenant() {
     eventually("it recovers", async || a.enqueue(to("k", &Pay::Now)).await.is_ok()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn load_shedding_rejects_calls_only_to_the_overloaded_actor() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));

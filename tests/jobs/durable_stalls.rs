@@ -72,7 +72,7 @@ async fn stall_of(mesh: Mesh, store: &Store) -> ActorStall {
     stall
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn call_fails_while_no_node_can_read_the_state() {
     on_each_store(async |store| {
         let new = node::<1>(&store).start().await.unwrap();
@@ -85,7 +85,7 @@ async fn call_fails_while_no_node_can_read_the_state() {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn call_fails_while_no_node_can_handle_the_message_ahead() {
     let test = async |store: Store, has_handler: bool| {
         let whole = || node::<0>(&store).actor::<Cart<0>, Remind>();
@@ -107,7 +107,7 @@ async fn call_fails_while_no_node_can_handle_the_message_ahead() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn calls_keep_waiting_while_all_nodes_are_down() {
     on_each_store(async |store| {
         node::<0>(&store).start().await.unwrap().shutdown(HOUR).await;

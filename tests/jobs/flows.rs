@@ -73,7 +73,7 @@ async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
     cx.receive::<Paid>("paid", HOUR).await.map(|paid| format!("{paid:?}"))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn programming_error_halts_a_flow_until_a_manual_retry_or_cancellation() {
     let mistakes = [
         "panicked",
@@ -116,7 +116,7 @@ async fn programming_error_halts_a_flow_until_a_manual_retry_or_cancellation() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn undecodable_signal_is_received_after_code_is_fixed() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         if log(&cx).count("fixed") == 0 {
@@ -137,7 +137,7 @@ async fn undecodable_signal_is_received_after_code_is_fixed() {
     assert_eq!(result(&test, &ticket).await, "Some(Paid(7))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_is_compensated_if_it_turns_a_malformed_signal_into_a_permanent_error() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.compensate("refund", note("refund")).await?;
@@ -152,7 +152,7 @@ async fn flow_is_compensated_if_it_turns_a_malformed_signal_into_a_permanent_err
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failures_in_many_branches_of_a_flow_use_only_one_attempt() {
     let log = Log::default();
     let node = node("a", &log, async |cx: JobContext| {
@@ -175,7 +175,7 @@ async fn failures_in_many_branches_of_a_flow_use_only_one_attempt() {
     assert_eq!(result(&test, &ticket).await, "28");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replay_does_not_run_the_dropped_branch_of_a_failed_join() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let late = async {
@@ -197,7 +197,7 @@ async fn replay_does_not_run_the_dropped_branch_of_a_failed_join() {
     assert_eq!((result(&test, &ticket).await, log.take()), ("refused".into(), vec![]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn interrupted_undoable_step_is_recorded_as_failed() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let (begins, begun) = tokio::sync::oneshot::channel();
@@ -246,7 +246,7 @@ async fn flow_drops_a_branch_that_waits_too_long_outside_a_step() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn long_errors_of_children_leave_room_in_the_journal_for_further_steps() {
     let parent = node("a", &Log::default(), async |cx: JobContext| {
         cx.step("large", async { Ok("x".repeat((4 << 20) - 1_000)) }).await?;
@@ -264,7 +264,7 @@ async fn long_errors_of_children_leave_room_in_the_journal_for_further_steps() {
     assert_eq!(result(&test, &ticket).await, "20");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_goes_to_the_tenant_of_its_sender_by_default() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let signal = || SendSignal::to_unique::<Flow>("k", &Paid(1));
@@ -293,7 +293,7 @@ async fn month(Month(month): Month, cx: JobContext) -> Result<u32, JobError> {
     if month == 3 { Ok(cx.run()) } else { cx.continue_with(&Month(month + 1)).await }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn continued_flow_keeps_its_parent_and_its_unread_signals() {
     for (payments, end) in [(3, "Ok(3)"), (2, "not paid")] {
         let log = Log::default();
@@ -317,7 +317,7 @@ async fn continued_flow_keeps_its_parent_and_its_unread_signals() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_can_be_rewound_to_a_step_whose_error_was_caught() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.enqueue_detached("outside", note("outside")).await?;
@@ -344,7 +344,7 @@ async fn flow_can_be_rewound_to_a_step_whose_error_was_caught() {
     assert_eq!(log.take(), ["outside", "before", "after 9"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_keeps_its_version_and_does_not_run_on_a_node_with_an_older_one() {
     let store = shared_store();
     let deploy = async |version| {
@@ -378,7 +378,7 @@ async fn flow_keeps_its_version_and_does_not_run_on_a_node_with_an_older_one() {
     assert_eq!(newer.outcome(&tickets[1]).await, Ok(Outcome::Succeeded("2".into())));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deadline_interrupts_sleep_wait_and_backoff() {
     for how in ["sleep", "wait", "backoff", "snooze"] {
         let log = Log::default();
@@ -403,7 +403,7 @@ async fn deadline_interrupts_sleep_wait_and_backoff() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn manual_retry_renews_a_deadline_that_expired_while_the_flow_slept() {
     let time = std::time::SystemTime::now() + 10 * HOUR;
     let (test, ticket, _) = start(move |cx: JobContext| async move {
@@ -445,13 +445,13 @@ async fn starts_of_a_parent(configure: fn(MeshBuilder) -> MeshBuilder) -> usize 
     log.count("start")
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn waiting_flow_stays_in_memory_unless_its_queue_has_a_slot_limit() {
     assert!(starts_of_a_parent(|node| node).await < 51);
     assert_eq!(starts_of_a_parent(|node| node.slots(2).queue_slots("default", 1)).await, 51);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn race_stores_no_winner_if_a_branch_has_a_programming_error() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let limit = async { cx.sleep("limit", Duration::from_millis(50)).await.map(|()| None) };
@@ -462,7 +462,7 @@ async fn race_stores_no_winner_if_a_branch_has_a_programming_error() {
     assert!(test.mesh().steps(ticket.id()).await.unwrap().iter().all(|it| &*it.name != "pay"));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn earlier_failed_step_is_retried_only_if_its_error_is_propagated() {
     for (how, cards) in [("returned", 2), ("quoted", 2), ("unwrapped", 2), ("same text", 1)] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
@@ -485,7 +485,7 @@ async fn earlier_failed_step_is_retried_only_if_its_error_is_propagated() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_receives_a_valid_signal_after_several_attempts_failed_on_a_malformed_one() {
     let node = node("a", &Log::default(), async |cx: JobContext| {
         let both =
@@ -505,7 +505,7 @@ async fn flow_receives_a_valid_signal_after_several_attempts_failed_on_a_malform
     assert_eq!(result(&test, &ticket).await, "Some(Paid(5))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn wait_in_a_spawned_task_does_not_interrupt_a_running_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let waiter = cx.clone();
@@ -522,7 +522,7 @@ async fn wait_in_a_spawned_task_does_not_interrupt_a_running_step() {
     assert_eq!((result(&test, &ticket).await, log.count("charge")), ("Some(Paid(5))".into(), 1));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_continues_in_a_new_run_only_after_branches_handle_their_signals() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         if cx.run() == 3 {
@@ -549,7 +549,7 @@ async fn flow_continues_in_a_new_run_only_after_branches_handle_their_signals() 
     assert_eq!(log.take(), ["check", "Some(Paid(1))", "check", "Some(Paid(2))"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_that_answers_a_wait_after_continue_with_is_left_to_the_next_run() {
     for is_dropped in [false, true] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
@@ -591,7 +591,7 @@ async fn signal_that_answers_a_wait_after_continue_with_is_left_to_the_next_run(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_can_continue_in_a_new_run_after_its_deadline() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(Duration::ZERO).await?;
@@ -609,7 +609,7 @@ impl Job for Divide {
     type Output = Option<f64>;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn only_child_jobs_must_return_results_that_round_trip_through_json() {
     let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
         |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
@@ -676,14 +676,14 @@ async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, L
     (both.store(Store::shared(store)).bind("127.0.0.1:0").start().await.unwrap(), calls)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_succeeds_despite_transient_store_errors_while_checking_for_a_parent() {
     let (mesh, calls) = with_failing_checks(vec![StoreError::Busy("locked".into()); 4], 1).await;
     assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     assert_eq!(calls.take(), ["divide"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_errors_do_not_bypass_the_round_trip_check_of_a_child_result() {
     for (errors, attempts, runs, phrase) in [
         (vec![StoreError::Failed("reset".into()); 4], 2, 1, "would change on its way"),
@@ -697,7 +697,7 @@ async fn store_errors_do_not_bypass_the_round_trip_check_of_a_child_result() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn error_for_invalid_continuation_arguments_keeps_its_redactable_wording() {
     let node = Mesh::builder("a")
         .job(async |Divide(by), cx: JobContext| cx.continue_with(&Divide(0.0 / by)).await);
@@ -709,7 +709,7 @@ async fn error_for_invalid_continuation_arguments_keeps_its_redactable_wording()
 /// The root flow has the serial key `s`, and its grandchild registers a compensation with that key.
 /// This must be refused if the child, the grandchild or an earlier compensation has the serial key
 /// `other`, which the root's next child needs.
-#[actix::test]
+#[test_macros::actix]
 async fn compensation_is_refused_if_its_serial_key_could_cause_a_deadlock() {
     for other in ["nobody", "child", "grandchild", "compensation"] {
         let month = move |name, nth| {
@@ -751,7 +751,7 @@ async fn compensation_is_refused_if_its_serial_key_could_cause_a_deadlock() {
 
 /// The root flow has the serial key `s`. A deeper descendant registers a compensation with that
 /// key. The root's child then registers a compensation with the serial key `other`.
-#[actix::test]
+#[test_macros::actix]
 async fn compensation_using_the_root_serial_key_forbids_other_serial_keys() {
     for (case, depth, is_refused) in [
         ("fails", 2, true),
@@ -836,19 +836,19 @@ async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
     ([mesh, other], ticket)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_with_many_malformed_signals_keeps_waiting_until_a_valid_one_arrives() {
     let _ended = correct_after(120).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn valid_signal_replaces_a_malformed_one_in_a_mesh_of_two_nodes() {
     let ([mesh, _other], ticket) = correct_after(1).await;
     assert_eq!(mesh.retry(&ticket).await, Ok(true));
     assert_eq!(mesh.outcome(&ticket).await.unwrap().into_result().unwrap(), "Some(Paid(7))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
     let mesh = Mesh::builder("a").job(month).bind("127.0.0.1:0").start().await.unwrap();
     let signal = SendSignal::to_unique::<Flow>("k", &Paid(1));
@@ -859,7 +859,7 @@ async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rewind_to_an_interrupted_step_does_not_rerun_an_earlier_failed_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card"))) };

@@ -60,19 +60,19 @@ fn same_effects_and_times(program: &Program, effects: &[Effect]) -> Option<Strin
     difference(expected.collect(), effects.iter().map(|it| format!("{} at {}", it.name, it.at)))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn suspending_a_flow_changes_neither_its_side_effects_nor_their_times() {
     let world = simulate(seeds(70), Mix::Smooth, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Smooth, same_effects_and_times);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_attempts_and_halts_do_not_change_the_side_effects_of_a_flow() {
     let world = simulate(seeds(70), Mix::Faulty, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Faulty, same_effects);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_family_completes_when_retried_after_an_outage() {
     let world = simulate(seeds(70), Mix::Outages, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Outages, same_effects);
@@ -135,19 +135,19 @@ async fn operate_randomly(world: &World, mesh: &Mesh, seeds: Range<u64>) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_family_is_fully_compensated_despite_random_operator_actions() {
     let world = simulate(seeds(120), Mix::Unruly, History::Kept).await;
     assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_family_is_fully_compensated_despite_pruning() {
     let world = simulate(seeds(60), Mix::Unruly, History::Pruned).await;
     assert_all(&world, seeds(60), Mix::Unruly, undone_as_a_whole);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_finished_jobs_does_not_change_the_side_effects_of_a_flow() {
     for mix in [Mix::Smooth, Mix::Faulty, Mix::Outages] {
         let world = simulate(seeds(30), mix, History::Pruned).await;
@@ -156,7 +156,7 @@ async fn pruning_finished_jobs_does_not_change_the_side_effects_of_a_flow() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_between_crashes_does_not_change_the_side_effects_of_a_flow() {
     let folder = folder_in_memory();
     check_with_pruning(seeds(12), Store::sqlite(folder.path().join("db"))).await;
@@ -168,18 +168,18 @@ async fn run_with_restarts(drains: bool, configure: fn(MeshBuilder) -> MeshBuild
     check_with_restarts(seeds(30), drains, configure).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn draining_a_node_repeats_no_side_effect_of_a_flow() {
     run_with_restarts(true, |node| node.slots(4)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn an_aborted_node_repeats_only_the_steps_that_it_had_begun() {
     run_with_restarts(false, |node| node.slots(4)).await;
 }
 
 /// A flow under a limit is never resident (kept in memory while it waits).
-#[actix::test]
+#[test_macros::actix]
 async fn concurrency_limit_does_not_change_the_side_effects_of_a_flow() {
     let limited =
         |it: MeshBuilder| it.limit(LimitTarget::handler("flow"), Limit::new().concurrency(3));

@@ -63,7 +63,7 @@ async fn sum(_: Sum, cx: JobContext) -> Result<(u64, Vec<JobId>), JobError> {
     Ok((sum, failed))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn batch_callback_gets_all_outcomes_despite_node_shutdown() {
     const PARTS: u64 = 300;
     let folder = tempfile::tempdir().unwrap();
@@ -105,7 +105,7 @@ async fn step(Step(n): Step, notes: Data<Notes>) -> Result<u32, JobError> {
     if n == 99 { Err(JobError::permanent("no such step")) } else { Ok(n) }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dependant_starts_promptly_and_only_if_prerequisite_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), sqlite(folder.path())] {
@@ -134,7 +134,7 @@ async fn dependant_starts_promptly_and_only_if_prerequisite_succeeds() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancelling_callback_does_not_cancel_its_batch() {
     let folder = tempfile::tempdir().unwrap();
     let notes = Notes::default();

@@ -42,7 +42,7 @@ fn question_mark_converts_any_error_and_keeps_causes() {
 }
 
 #[cfg(feature = "sqlite")]
-#[actix::test]
+#[test_macros::actix]
 async fn equal_priority_jobs_start_in_fifo_order_beyond_deque_capacity() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), Store::sqlite(folder.path().join("jobs.db"))] {
@@ -68,7 +68,7 @@ async fn equal_priority_jobs_start_in_fifo_order_beyond_deque_capacity() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_waits_for_data_that_is_provided_after_the_node_has_started() {
     struct State(Mesh);
     let step = async |_: Step, state: Data<State>, cx: JobContext| {
@@ -132,7 +132,7 @@ async fn test_mesh_applies_node_rules_on_simulated_clock() {
     assert_eq!(json!(test.mesh().counts().await.unwrap())["succeeded"], 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[should_panic(
     expected = "expected exactly one unfinished `step` job with arguments 7, found: [0]"
 )]
@@ -143,7 +143,7 @@ async fn failed_assert_enqueued_lists_actual_jobs() {
 }
 
 #[cfg(all(target_os = "linux", feature = "postgres"))]
-#[actix::test]
+#[test_macros::actix]
 async fn test_mesh_accepts_production_builder_without_using_its_resources() {
     let folder = tempfile::tempdir().unwrap();
     let node = || Mesh::builder("a").passes(meshwork::Passes::builder(folder.path()));

@@ -80,7 +80,7 @@ impl Plan {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn delayed_flow_receives_its_events_in_chronological_order() {
     for seed in 0..40 {
         // The test clock truncates to whole milliseconds, so it may start slightly in the past.
@@ -111,7 +111,7 @@ async fn delayed_flow_receives_its_events_in_chronological_order() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deadline_is_compared_with_event_time_not_wake_time() {
     for event in [Event::Sleep, Event::Timeout, Event::Signal, Event::Child] {
         for (hours, end) in [(1, "done"), (3, "the deadline of the flow has passed")] {
@@ -140,7 +140,7 @@ async fn deadline_is_compared_with_event_time_not_wake_time() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn joined_branches_receive_buffered_signals_in_arrival_order() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.sleep("nap", HOUR).await?;
@@ -163,7 +163,7 @@ async fn joined_branches_receive_buffered_signals_in_arrival_order() {
     assert_eq!((result(&test, &ticket).await, log.take()), ("withdrawn".into(), vec![]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn delayed_flow_still_handles_an_event_from_before_its_deadline() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(2 * HOUR).await?;
@@ -182,7 +182,7 @@ async fn delayed_flow_still_handles_an_event_from_before_its_deadline() {
     assert_eq!(result(&test, &ticket).await, "done");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn overdue_sleep_in_an_unpolled_stream_blocks_no_other_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let nap = async |name| cx.sleep(name, HOUR).await.map(|()| name);
@@ -200,7 +200,7 @@ async fn overdue_sleep_in_an_unpolled_stream_blocks_no_other_step() {
     assert_eq!(log.take(), ["after a", "after b", "after c"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_step_is_not_retried_once_its_fallback_step_has_started() {
     for (panics, is_joined) in [(false, false), (true, false), (false, true), (true, true)] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
@@ -231,7 +231,7 @@ async fn failed_step_is_not_retried_once_its_fallback_step_has_started() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stored_signal_that_no_longer_decodes_halts_the_flow_even_if_the_error_is_caught() {
     for reaction in ["waits again", "fails", "returns"] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
@@ -265,7 +265,7 @@ async fn stored_signal_that_no_longer_decodes_halts_the_flow_even_if_the_error_i
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deadline_is_reset_when_a_rollback_to_an_older_version_halts_the_flow() {
     let store = shared_store();
     let deploy = async |version| {
@@ -288,7 +288,7 @@ async fn deadline_is_reset_when_a_rollback_to_an_older_version_halts_the_flow() 
     eventually("it has no deadline", async || steps(&older).await == ["paid"]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_stops_a_flow_between_steps_even_if_a_continuation_is_pending() {
     let (folder, effects) = (meshwork_test_support::folder_in_memory(), Log::default());
     let start = async || {
@@ -319,7 +319,7 @@ async fn drain_stops_a_flow_between_steps_even_if_a_continuation_is_pending() {
     assert_eq!(effects.take(), ["second"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_rewind_to_a_step_discards_the_steps_inside_it() {
     for is_race in [false, true] {
         let effects = Log::default();

@@ -51,7 +51,7 @@ fn webhook(customer: &str, fails: bool) -> Enqueue<Webhook> {
 }
 
 #[cfg(feature = "sqlite")]
-#[actix::test]
+#[test_macros::actix]
 async fn three_nodes_run_at_most_two_jobs_per_limit_key_even_if_some_jobs_fail() {
     let (folder, calls) = (tempfile::tempdir().unwrap(), Arc::<Calls>::default());
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -82,7 +82,7 @@ async fn three_nodes_run_at_most_two_jobs_per_limit_key_even_if_some_jobs_fail()
 }
 
 #[cfg(feature = "sqlite")]
-#[actix::test]
+#[test_macros::actix]
 async fn builder_limit_does_not_override_a_limit_set_at_run_time() {
     let folder = tempfile::tempdir().unwrap();
     let start = async |jobs| {
@@ -101,7 +101,7 @@ async fn builder_limit_does_not_override_a_limit_set_at_run_time() {
     second.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_test_mesh_applies_rates_by_its_own_clock() {
     let minute = Duration::from_secs(60);
     for target in [
@@ -125,7 +125,7 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_limits_and_limit_keys_are_rejected() {
     let refused = Mesh::builder("a").limit("a/*", Limit::new().burst(3)).start().await;
     let text = "the limit of key a/*: a burst needs a rate; set a rate too, or leave out the burst";

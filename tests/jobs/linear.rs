@@ -112,7 +112,7 @@ impl Rig {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
     for length in [25, 100] {
         let rig = Rig::start(move |cx| async move {
@@ -133,7 +133,7 @@ async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_number_of_parallel_branches() {
     for width in [25, 100] {
         let ids = Log::default();
@@ -176,7 +176,7 @@ async fn reads_and_writes_grow_linearly_with_the_number_of_parallel_branches() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_number_of_waits_for_one_signal_name() {
     for width in [25, 100] {
         let rig = Rig::start(move |cx| async move {
@@ -204,7 +204,7 @@ async fn reads_and_writes_grow_linearly_with_the_number_of_waits_for_one_signal_
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_signal() {
     for width in [25, 100] {
         let ids = Log::default();
@@ -247,7 +247,7 @@ async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_sign
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_claims_a_child_job_while_saving_the_step_that_starts_it() {
     let rig = Rig::start(|cx| async move {
         let child = cx.start_child("child", note("soon")).await?;

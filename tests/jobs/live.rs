@@ -87,7 +87,7 @@ async fn until_wanted(node: &Mesh, topic: &str, is_wanted: bool) {
     eventually("the registration", async || node.live().is_wanted(&subject) == is_wanted).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn topic_delivers_in_order_within_its_tenant_on_linked_and_unlinked_nodes() {
     for is_linked in [true, false] {
         let store = shared_store();
@@ -112,7 +112,7 @@ async fn topic_delivers_in_order_within_its_tenant_on_linked_and_unlinked_nodes(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn subscription_survives_a_restart_of_the_publishing_node() {
     let (store, topic) = (shared_store(), Topic::<u32>::new("news"));
     let a = start("a", &store, None).await;
@@ -135,7 +135,7 @@ async fn subscription_survives_a_restart_of_the_publishing_node() {
     assert_eq!(a.subscribe_to(&topic).await.unwrap_err(), LiveError::Stopped);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn topic_flood_does_not_disrupt_leases_or_membership_or_actor_calls() {
     let (store, topic) = (shared_store(), Topic::<String>::new("flood"));
     let a = start("a", &store, None).await;
@@ -170,7 +170,7 @@ async fn topic_flood_does_not_disrupt_leases_or_membership_or_actor_calls() {
     stop(&[&a, &b]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn slow_subscriber_misses_messages_and_delays_nobody() {
     let (test, topic) = (test_mesh().await, Topic::<String>::new("news"));
     let mut slow = test.mesh().subscribe_to(&topic).await.unwrap();
@@ -187,7 +187,7 @@ async fn slow_subscriber_misses_messages_and_delays_nobody() {
     assert_eq!((metrics.live_gaps, metrics.live_messages_missed), (1, 20));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stalled_subscribers_share_one_memory_budget_and_the_oldest_lose_their_messages() {
     let (test, mut stalled) = (test_mesh().await, Vec::new());
     let mut padded = vec![b' '; MESSAGE_BYTES_MAX];
@@ -206,7 +206,7 @@ async fn stalled_subscribers_share_one_memory_budget_and_the_oldest_lose_their_m
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stopping_server_ends_a_subscription_even_if_it_is_behind() {
     let (test, topic) = (test_mesh().await, Topic::<u32>::new("news"));
     let mut slow = test.mesh().subscribe_to(&topic).await.unwrap();
@@ -235,7 +235,7 @@ impl actix::Handler<Delivery<u32, ()>> for Socket {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn subscription_forwards_messages_to_an_actix_actor_until_the_actor_stops() {
     let (test, topic) = (test_mesh().await, Topic::<u32>::new("news"));
     let (client, (sender, mut received)) = (test.client().await, mpsc::unbounded_channel());
@@ -250,7 +250,7 @@ async fn subscription_forwards_messages_to_an_actix_actor_until_the_actor_stops(
     until_wanted(test.mesh(), "news", false).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn exceeding_the_bounds_on_topics_and_subscriptions_returns_errors() {
     let test = test_mesh().await;
     let mesh = test.mesh();
@@ -283,7 +283,7 @@ async fn next_state(states: &mut Subscription<Option<Lot>, Option<Lot>>) -> Opti
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_watcher_sees_only_committed_states_of_its_own_tenant() {
     let (test, tenant) = (test_mesh().await, Tenant::default_tenant());
     let mesh = test.mesh();
@@ -304,7 +304,7 @@ async fn actor_watcher_sees_only_committed_states_of_its_own_tenant() {
     assert_eq!(next(&mut states).await, Snapshot(Some(Lot(6))));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn watcher_follows_an_actor_to_another_node() {
     let store = shared_store();
     let a = start("a", &store, None).await;

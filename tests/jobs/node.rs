@@ -69,7 +69,7 @@ fn failed(error: &str, attempts: u32) -> Outcome<String> {
     Outcome::Failed { error: error.into(), attempts }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_enqueued_by_method_or_message_returns_outcome() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::sqlite(folder.path().join("jobs.db"));
@@ -93,7 +93,7 @@ async fn job_enqueued_by_method_or_message_returns_outcome() {
     assert!(matches!(mesh.enqueue(Enqueue::new(&Add(1, 1))).await, Err(EnqueueError::Stopping)));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_error_determines_whether_job_is_retried() {
     let mesh = worker().start().await.unwrap();
     assert_eq!(outcome_of(&mesh, "panic").await, failed("handler panicked: as asked", 1));
@@ -132,7 +132,7 @@ impl Job for Unregistered {
     type Output = ();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unknown_handler_is_rejected_and_invalid_arguments_are_not_retried() {
     let mesh = worker().start().await.unwrap();
     let error = mesh.enqueue(Enqueue::new(&Unregistered)).await.unwrap_err();
@@ -149,7 +149,7 @@ async fn unknown_handler_is_rejected_and_invalid_arguments_are_not_retried() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_same_enqueue_sent_twice_stores_one_job() {
     let mesh = worker().start().await.unwrap();
     let enqueue = Enqueue::new(&Add(1, 1));
@@ -162,7 +162,7 @@ async fn the_same_enqueue_sent_twice_stores_one_job() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_scheduled_job_runs_when_it_is_due_and_not_before() {
     let mesh = worker().start().await.unwrap();
     let before = std::time::Instant::now();
@@ -173,7 +173,7 @@ async fn a_scheduled_job_runs_when_it_is_due_and_not_before() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn running_node_prunes_old_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let days = Arc::new(AtomicU64::new(0));
@@ -204,7 +204,7 @@ async fn running_node_prunes_old_jobs() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn large_backlog_runs_to_completion() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = worker().store(Store::sqlite(folder.path().join("jobs.db"))).start().await.unwrap();
@@ -218,7 +218,7 @@ async fn large_backlog_runs_to_completion() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn missing_handler_data_fails_startup() {
     let error = Mesh::builder("worker-1").job(add).start().await.unwrap_err();
     assert!(error.to_string().contains("takes Data<jobs::node::Offset>"), "{error}");
@@ -241,7 +241,7 @@ fn start_without_actix_system_suggests_remedy() {
     assert_eq!(outcome, Outcome::Succeeded(103));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn start_on_worker_thread_suggests_remedy() {
     let arbiter = actix::Arbiter::new();
     let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -255,7 +255,7 @@ async fn start_on_worker_thread_suggests_remedy() {
     assert!(error.contains("HttpServer::new"), "{error}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn start_error_names_port_in_use() {
     let mesh = worker().start().await.unwrap();
     let taken = mesh.gossip_addr();
@@ -265,7 +265,7 @@ async fn start_error_names_port_in_use() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn mixed_batch_returns_a_typed_ticket_for_each_job() {
     let mesh = worker().start().await.unwrap();
     let mut batch = Batch::new();
@@ -286,7 +286,7 @@ async fn mixed_batch_returns_a_typed_ticket_for_each_job() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_that_no_node_has_claimed_can_be_cancelled() {
     let mesh = worker().start().await.unwrap();
     let later = Enqueue::new(&Add(1, 2)).run_after(Duration::from_secs(3_600));
@@ -304,7 +304,7 @@ async fn endless(_: Unregistered) -> Result<(), JobError> {
     std::future::pending().await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_timeout_and_backoff_override_handler_options() {
     let hour = Duration::from_secs(3_600);
     let options = JobOptions::new().max_attempts(2).timeout(hour).backoff(hour, hour);
@@ -326,7 +326,7 @@ async fn again(_: Unregistered, cx: JobContext) -> Result<(), JobError> {
     Err(JobError::retry(format!("{} of {}", cx.attempt(), cx.max_attempts())))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn max_attempts_defaults_to_handler_option_and_must_be_positive() {
     let options = JobOptions::new().max_attempts(2).backoff(Duration::ZERO, Duration::ZERO);
     let mesh = Mesh::builder("worker-1").job_with(again, options).start().await.unwrap();
@@ -367,7 +367,7 @@ async fn extracted(_: Misbehave, greeting: Greeting) -> Result<String, JobError>
     Ok(greeting.0)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn custom_extractor_reads_job_context() {
     let node = |offset| Mesh::builder("worker-1").data(Offset(offset)).job(extracted);
     let mesh = node(7).start().await.unwrap();
@@ -381,7 +381,7 @@ async fn custom_extractor_reads_job_context() {
 }
 
 #[cfg(feature = "settings")]
-#[actix::test]
+#[test_macros::actix]
 async fn zero_setting_either_works_or_fails_with_an_error_naming_the_setting() {
     let mut accepted = Vec::new();
     for setting in meshwork::Setting::all() {

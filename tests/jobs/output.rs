@@ -79,7 +79,7 @@ fn metered() -> (Store, Log) {
     (Store::shared(store), log)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retry_replaces_only_the_output_of_the_failed_step() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&0).await?;
@@ -119,7 +119,7 @@ async fn retry_replaces_only_the_output_of_the_failed_step() {
     ));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rewind_withdraws_only_the_output_of_discarded_steps() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let nth = log(&cx).add("ran");
@@ -141,7 +141,7 @@ async fn rewind_withdraws_only_the_output_of_discarded_steps() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_outcome_is_delivered_after_its_last_output_item() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&cx.attempt()).await?;
@@ -168,7 +168,7 @@ async fn job_outcome_is_delivered_after_its_last_output_item() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn either_polling_or_notifications_suffice_to_deliver_output() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
@@ -207,7 +207,7 @@ async fn either_polling_or_notifications_suffice_to_deliver_output() {
     assert_eq!(far.collect::<Vec<_>>().await, [":1", ":2", "done"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reader_receives_new_output_after_a_pause_even_without_notifications() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
@@ -237,7 +237,7 @@ async fn reader_receives_new_output_after_a_pause_even_without_notifications() {
     mesh.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn last_of_many_rapid_progress_reports_reaches_subscribers() {
     /// A job that sends exactly this many progress reports finishes immediately afterwards.
     const ENDS_AT: usize = 2 * ANNOUNCED_REPORTS_MAX;
@@ -268,7 +268,7 @@ async fn last_of_many_rapid_progress_reports_reaches_subscribers() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn readers_of_a_finished_job_fetch_output_page_by_page_and_share_their_reads() {
     let (store, log) = metered();
     let node = Mesh::builder("a").store(store).job_blocking(|Flow, cx: JobContext| {
@@ -287,7 +287,7 @@ async fn readers_of_a_finished_job_fetch_output_page_by_page_and_share_their_rea
     assert!(log.count("ReadOutput") < 9 + 20);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_without_output_makes_no_output_requests() {
     let (store, log) = metered();
     let node = node("a", &log, async |cx: JobContext| {
@@ -300,7 +300,7 @@ async fn flow_without_output_makes_no_output_requests() {
     assert!(log.take().is_empty());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let item = "x".repeat(ITEM_BYTES_MAX - 2);
@@ -323,7 +323,7 @@ async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
     assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn remote_node_receives_job_output_without_polling() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let number: u32 = cx.key().unwrap().parse().unwrap();
@@ -394,7 +394,7 @@ impl<R: StoreRequest<Response: Send + 'static>> actix::Handler<Call<R>> for Prun
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn output_stream_fails_if_its_job_is_deleted_between_two_store_reads() {
     for is_before_page in [false, true] {
         let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());

@@ -33,7 +33,7 @@ fn every_second() -> Schedule {
     Schedule::cron("* * * * * *").unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schedule_tick_runs_only_once_over_the_whole_mesh() {
     let folder = tempfile::tempdir().unwrap();
     let (sender, mut ticks) = mpsc::unbounded_channel();
@@ -59,7 +59,7 @@ async fn schedule_tick_runs_only_once_over_the_whole_mesh() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn panic_in_job_factory_skips_only_that_tick() {
     let (sender, mut ticks) = mpsc::unbounded_channel::<u64>();
     let has_panicked = AtomicBool::new(false);
@@ -73,7 +73,7 @@ async fn panic_in_job_factory_skips_only_that_tick() {
     node.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn duplicate_periodic_job_name_is_rejected() {
     let node = Mesh::builder("a").job_elsewhere::<Tick>().periodic("tick", every_second(), at);
     let started = node.periodic("tick", every_second(), at).start().await;
@@ -82,31 +82,31 @@ async fn duplicate_periodic_job_name_is_rejected() {
     assert_eq!(error.as_deref(), Some(says));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn missed_ticks_follow_the_catch_up_policy_and_never_run_twice() {
     catch_up_after_a_restart(Subject::memory()).await;
     catch_up_after_a_restart(Subject::sqlite()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schedules_change_at_run_time() {
     change_at_run_time(Subject::memory()).await;
     change_at_run_time(Subject::sqlite()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn periodic_job_can_read_the_time_of_its_tick() {
     schedules::jobs_know_their_tick(Subject::memory()).await;
     schedules::jobs_know_their_tick(Subject::sqlite()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schedule_reports_a_job_only_if_that_job_was_stored() {
     schedules::only_stored_jobs_are_reported(Subject::memory()).await;
     schedules::only_stored_jobs_are_reported(Subject::sqlite()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn faulty_schedules_are_reported() {
     schedules::faulty_schedules_are_reported(Subject::memory()).await;
     schedules::faulty_schedules_are_reported(Subject::sqlite()).await;

@@ -63,7 +63,7 @@ async fn values<J: Job<Output = String>>(mesh: &Mesh, tickets: &[Ticket<J>]) -> 
     outcomes.into_iter().map(|outcome| outcome.unwrap().into_result().unwrap()).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queue_pause_applies_to_all_nodes_and_survives_restart() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
@@ -104,7 +104,7 @@ async fn queue_pause_applies_to_all_nodes_and_survives_restart() {
     assert!(c.shutdown(Duration::from_secs(10)).await.retired);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_can_override_queue_and_invalid_name_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(2) });
@@ -119,7 +119,7 @@ async fn job_can_override_queue_and_invalid_name_is_rejected() {
     mesh.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_runs_only_the_queues_it_serves_and_respects_their_slot_limits() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });

@@ -23,7 +23,7 @@ impl Signal for Mistyped {
     const NAME: &'static str = Paid::NAME;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rewind_restores_signal_that_buggy_code_failed_to_decode() {
     async fn order(cx: JobContext) -> Result<String, JobError> {
         cx.compensate("refund", note("refund")).await?;
@@ -87,7 +87,7 @@ async fn family(cx: JobContext) -> Result<String, JobError> {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancelling_a_flow_compensates_a_descendant_that_is_about_to_finish() {
     for (plan, action, undone) in [
         ("pay>book", "cancel", "unbook refund"),
@@ -129,7 +129,7 @@ impl Job for Discount {
     type Output = ();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn children_and_compensations_reject_arguments_that_do_not_round_trip() {
     async fn order(cx: JobContext) -> Result<String, JobError> {
         for (rate, is_refused) in [(None, false), (Some(0.5), false), (Some(f64::NAN), true)] {
@@ -153,7 +153,7 @@ async fn children_and_compensations_reject_arguments_that_do_not_round_trip() {
     assert_eq!(result(&test, &ticket).await, "checked");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_paused_flow_can_be_rewound_past_a_child_with_compensations() {
     async fn trip(cx: JobContext) -> Result<String, JobError> {
         if cx.metadata("room").is_some() {

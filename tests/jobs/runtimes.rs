@@ -172,7 +172,7 @@ async fn stopped_app_runtime_returns_a_retryable_error() {
     assert!(handle.run(async { Ok(()) }).await.unwrap_err().is_retry());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_accepts_jobs_but_starts_none_while_the_app_server_shuts_down() {
     async fn last(
         _: Plain,
@@ -199,7 +199,7 @@ async fn node_accepts_jobs_but_starts_none_while_the_app_server_shuts_down() {
     assert!(served.is_some() && report.finished && events.is_empty());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_threads_exit_when_stopped_node_is_dropped() {
     let (spawned, tasks) = std::sync::mpsc::channel::<JoinHandle<()>>();
     let node = Mesh::on(Store::memory()).actor::<Counter, Count>().job(move |_: Plain| {

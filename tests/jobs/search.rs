@@ -22,7 +22,7 @@ async fn remind(Remind(name): Remind, cx: JobContext) -> Result<String, JobError
     Ok(name)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sleeping_jobs_can_be_searched_woken_and_deleted() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), Store::sqlite(folder.path().join("jobs.db"))] {

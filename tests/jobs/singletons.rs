@@ -126,7 +126,7 @@ async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
     [a, b]
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn singleton_call_from_any_node_returns_reply_or_error() {
     let log = Log::default();
     let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
@@ -156,7 +156,7 @@ async fn singleton_call_from_any_node_returns_reply_or_error() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn busy_singleton_still_handles_calls_and_drains() {
     let log = Log::default();
     log.add("busy");
@@ -166,7 +166,7 @@ async fn busy_singleton_still_handles_calls_and_drains() {
     assert_eq!(log.count("stopped"), 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn timed_out_calls_still_count_towards_singleton_overload() {
     let log = Log::default();
     log.add("stuck");
@@ -181,7 +181,7 @@ async fn timed_out_calls_still_count_towards_singleton_overload() {
     mesh.shutdown(Duration::ZERO).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn saturated_connection_rejects_only_the_excess_singleton_calls() {
     let (log, text) = (Log::default(), "x".repeat(1_000_000));
     let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
@@ -197,7 +197,7 @@ async fn saturated_connection_rejects_only_the_excess_singleton_calls() {
     tokio::join!(a.shutdown(HOUR), b.shutdown(HOUR));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_and_duplicate_names_fail_the_start() {
     for singleton in [Singleton::new("", Feed), feed().message::<Echo<String>>()] {
         let started = Mesh::builder("a").singleton_with(singleton).start().await;
@@ -205,7 +205,7 @@ async fn invalid_and_duplicate_names_fail_the_start() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_survives_panics_in_several_lifecycle_phases() {
     let cases = [&["drop"][..], &["stopped"], &["stopping", "drop"], &["stopped", "drop"]];
     let cases = cases.map(async |phases| {
@@ -228,7 +228,7 @@ async fn node_survives_panics_in_several_lifecycle_phases() {
     join_all(cases).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_gives_a_stopping_singleton_limited_time_before_its_successor_starts() {
     for is_flushed in [true, false] {
         let log = Log::default();
@@ -255,7 +255,7 @@ async fn drain_gives_a_stopping_singleton_limited_time_before_its_successor_star
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn calls_queued_at_a_drained_singleton_go_to_its_next_instance() {
     let (stuck, healthy) = (Log::default(), Log::default());
     stuck.add("stuck");
@@ -275,7 +275,7 @@ async fn calls_queued_at_a_drained_singleton_go_to_its_next_instance() {
     b.shutdown(HOUR).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
     let (broken, healthy) = (Log::default(), Log::default());
     broken.add("panic in started");
@@ -284,7 +284,7 @@ async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
     tokio::join!(a.shutdown(HOUR), b.shutdown(HOUR));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn calls_fail_during_a_partition_and_work_after_it() {
     if meshwork_test_support::is_unlinked() {
         // Unlinked nodes have no link that the test could cut.
@@ -330,7 +330,7 @@ mod processes {
         echo(mesh, "").await == Err(SingletonError::Halted("feed".into()))
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn singleton_that_keeps_crashing_halts_until_it_is_resumed_or_gets_a_new_revision() {
         role::play("node", child);
         for is_revised in [false, true] {
@@ -354,7 +354,7 @@ mod processes {
         }
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn singleton_crash_is_no_longer_counted_once_the_paused_node_resumes() {
         role::play("node", child);
         let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
@@ -402,7 +402,7 @@ impl Drop for Reader {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn singleton_instances_never_overlap_and_get_increasing_fencing_tokens() {
     let (store, log) = (shared_store(), Log::default());
     let start = async |name| {

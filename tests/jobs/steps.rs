@@ -55,7 +55,7 @@ fn node(name: &str, log: &Log) -> MeshBuilder {
     Mesh::builder(name).data(log.clone()).job(order)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn finished_steps_and_sleeps_are_not_repeated() {
     let log = Log::default();
     let test = TestMesh::start(node("a", &log)).await.unwrap();
@@ -79,7 +79,7 @@ async fn finished_steps_and_sleeps_are_not_repeated() {
     assert_eq!(steps, [("charge", 1, Some("1"), None), slept, ("ship", 2, Some("3"), None)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_manual_retry_keeps_the_steps_and_the_deadline_of_a_sleep() {
     let log = Log::default();
     let test = TestMesh::start(node("a", &log)).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_manual_retry_keeps_the_steps_and_the_deadline_of_a_sleep() {
     assert_eq!(log.runs(), ["charge", "ship", "ship"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn an_at_most_once_job_cannot_sleep() {
     let test = TestMesh::start(node("a", &Log::default())).await.unwrap();
     test.mesh().enqueue(Enqueue::new(&Order(HOUR)).at_most_once()).await.unwrap();
@@ -107,7 +107,7 @@ async fn an_at_most_once_job_cannot_sleep() {
     assert!(dead[0].contains("which an at-most-once job cannot have"), "{dead:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
     let log = Log::default();
     let cx = testing::context().data(log.clone()).build();
@@ -120,7 +120,7 @@ async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
     assert_eq!(log.runs(), ["charge", "ship", "ship"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn misusing_a_step_returns_a_permanent_error_that_names_the_step() {
     fn assert_refused<T: std::fmt::Debug>(returned: Result<T, JobError>, text: &str) {
         let error = returned.unwrap_err();
@@ -141,7 +141,7 @@ async fn misusing_a_step_returns_a_permanent_error_that_names_the_step() {
     assert_refused(cx.step("last", one()).await, "`last` exceeds the limit of 1024 steps");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn step_result_passes_through_json_even_on_the_first_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Cached {
@@ -192,7 +192,7 @@ async fn nap(how: Nap, cx: JobContext, log: Data<Log>) -> Result<usize, JobError
     log.run("after").await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sleep_suspends_the_job_even_if_the_handler_ignores_or_wraps_the_error() {
     for how in [Nap::Ignored, Nap::Wrapped, Nap::InStep, Nap::BesideSteps, Nap::InTask] {
         let log = Log::default();
@@ -216,7 +216,7 @@ async fn stuck(Order(length): Order, cx: JobContext) -> Result<(usize, usize), J
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sleeping_job_loses_no_attempt_if_a_concurrent_step_times_out() {
     let test = TestMesh::start(Mesh::builder("a").job(stuck)).await.unwrap();
     let job = Enqueue::new(&Order(HOUR)).max_attempts(1).timeout(Duration::from_secs(3));
@@ -252,7 +252,7 @@ async fn race_has_same_winner_on_replay() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_last_progress_before_a_sleep_or_a_snooze_is_stored() {
     async fn report(Order(length): Order, cx: JobContext) -> Result<(usize, usize), JobError> {
         cx.progress(1, 3, "charging");
@@ -279,7 +279,7 @@ impl Job for Spread {
     type Output = Vec<usize>;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_steps_are_stored_and_resumed() {
     async fn spread(_: Spread, cx: JobContext, log: Data<Log>) -> Result<Vec<usize>, JobError> {
         let results =
@@ -296,7 +296,7 @@ async fn concurrent_steps_are_stored_and_resumed() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
     let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
     let start = async |name| {
@@ -322,7 +322,7 @@ async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
 }
 
 #[cfg(feature = "postgres")]
-#[actix::test]
+#[test_macros::actix]
 async fn user_managed_step_transaction_requires_postgres_or_a_test_mesh() {
     async fn own(_: Spread, cx: JobContext) -> Result<Vec<usize>, JobError> {
         cx.step_in_own_transaction("own", async |step| step.statement(&vec![7])).await

@@ -44,7 +44,7 @@ fn counters(mesh: &Mesh, tenant: &str) -> JobCounters {
     mesh.sample().activity.jobs.tenants.get(tenant).cloned().unwrap_or_default()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn batch_insert_counts_one_store_wait_per_job_but_its_pending_time_only_once() {
     let mesh = Mesh::builder("a").slots(0).job(work).start().await.unwrap();
     mesh.enqueue_all(["a", "a", "b", "a"].map(|it| Enqueue::new(&PLAIN).tenant(it))).await.unwrap();
@@ -59,7 +59,7 @@ async fn batch_insert_counts_one_store_wait_per_job_but_its_pending_time_only_on
     mesh.shutdown(mesh.drain_limit()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn starts_results_steps_and_output_are_counted() {
     let mesh = Mesh::builder("a").slots(1).job(work).start().await.unwrap();
     let operations = async |tenant: &str, job: Work, jobs: u64| {
@@ -79,7 +79,7 @@ async fn starts_results_steps_and_output_are_counted() {
     mesh.shutdown(mesh.drain_limit()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn turns_of_actors_are_counted() {
     let mesh = Mesh::builder("a").actor::<Counter, Work>().start().await.unwrap();
     for _ in 0..10 {

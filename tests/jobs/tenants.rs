@@ -90,7 +90,7 @@ fn node(seen: &Arc<Seen>, gate: &Arc<Semaphore>) -> meshwork::MeshBuilder {
     Mesh::builder("worker-1").slots(4).data(seen.clone()).data(gate.clone())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tenant_concurrency_limit_applies_without_delaying_others() {
     let folder = tempfile::tempdir().unwrap();
     let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(0)));
@@ -114,7 +114,7 @@ async fn tenant_concurrency_limit_applies_without_delaying_others() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_rate_limit_applies_without_delaying_others() {
     let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(40)));
     let rare = JobOptions::new().rate(2, Duration::from_secs(3_600));
@@ -148,7 +148,7 @@ async fn slow(_: Slow, gate: Data<Arc<Semaphore>>) -> Result<(), JobError> {
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn load_shedding_rejects_only_the_overloaded_tenant() {
     let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
     let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);

@@ -53,7 +53,7 @@ async fn shut_down(nodes: &[Mesh]) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn racing_enqueues_of_unique_key_store_one_job_and_share_ticket() {
     let folder = tempfile::tempdir().unwrap();
     let nodes = two(folder.path()).await;
@@ -110,7 +110,7 @@ async fn await_cancel(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_cancelled_on_another_node_is_notified_then_aborted() {
     let folder = tempfile::tempdir().unwrap();
     let seen = Seen::new(watch::Sender::new((0, 0)));
@@ -149,7 +149,7 @@ async fn print(_: Print, paper: Data<Arc<AtomicBool>>) -> Result<(), JobError> {
     if paper.load(Ordering::Relaxed) { Ok(()) } else { Err(JobError::permanent("no paper")) }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dead_jobs_are_listed_with_errors_and_can_be_retried() {
     let folder = tempfile::tempdir().unwrap();
     let paper = Arc::new(AtomicBool::new(false));
@@ -179,7 +179,7 @@ async fn dead_jobs_are_listed_with_errors_and_can_be_retried() {
     shut_down(&[mesh]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_expires_if_not_started_in_time() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", folder.path()).job_elsewhere::<Wait>().start().await.unwrap();
@@ -215,7 +215,7 @@ async fn note(Note(nth): Note, notes: Data<Notes>, cx: JobContext) -> Result<(),
     if nth % 7 == 3 && cx.attempt() == 1 { Err(JobError::retry("once more")) } else { Ok(()) }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_of_a_serial_key_run_one_after_another_on_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let notes = Notes::default();
@@ -238,7 +238,7 @@ async fn jobs_of_a_serial_key_run_one_after_another_on_any_node() {
     shut_down(&nodes).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn outcome_wait_times_out_and_fencing_token_grows_per_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Tokens;

@@ -107,7 +107,7 @@ pub(crate) async fn result(test: &TestMesh, ticket: &Ticket<Flow>) -> String {
     test.outcome(ticket).await.unwrap().into_result().unwrap_or_else(|error| error.to_string())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_handler_can_skip_a_malformed_signal() {
     #[derive(Serialize, Deserialize)]
     struct Empty;
@@ -127,7 +127,7 @@ async fn a_handler_can_skip_a_malformed_signal() {
     assert_eq!(result(&test, &ticket).await, "Some(Paid(5))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_that_arrives_after_a_wait_has_timed_out_goes_to_the_next_wait() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let mut got = Vec::new();
@@ -155,7 +155,7 @@ async fn signal_that_arrives_after_a_wait_has_timed_out_goes_to_the_next_wait() 
     assert_eq!(finished, Err(SignalError::Finished(ticket.id())));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn children_inherit_tenant_and_metadata_and_outlive_a_lost_race() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let slow = cx.start_child("slow", note("slow").run_after(HOUR)).await?;
@@ -177,7 +177,7 @@ async fn children_inherit_tenant_and_metadata_and_outlive_a_lost_race() {
     assert_eq!(log.take(), ["quick", "", "slow"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_that_is_cancelled_while_it_waits_is_undone_and_cannot_be_retried() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.compensate("stock", note("release").serial("s")).await?;
@@ -196,7 +196,7 @@ async fn a_job_that_is_cancelled_while_it_waits_is_undone_and_cannot_be_retried(
     assert_eq!(log.take(), ["refund 7", "release", "audit"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn waiting_for_a_signal_does_not_interrupt_a_concurrent_step() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let send = cx.step("slow", async {
@@ -210,7 +210,7 @@ async fn waiting_for_a_signal_does_not_interrupt_a_concurrent_step() {
     assert_eq!(result(&test, &ticket).await, "(Some(Paid(5)), (false, true))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn waits_and_children_that_could_hang_or_exceed_a_limit_are_refused() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let large = "x".repeat(1_000_000);
@@ -256,7 +256,7 @@ async fn waits_and_children_that_could_hang_or_exceed_a_limit_are_refused() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn attempt_limit_can_apply_to_each_step_separately() {
     async fn flow(_: Flow, cx: JobContext, log: Data<Log>) -> Result<String, JobError> {
         for (name, failures) in [("a", 2), ("b", 2), ("c", 2), ("d", 3)] {
@@ -292,7 +292,7 @@ impl Middleware for Strict {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn middleware_wraps_every_attempt_in_order_and_cannot_swallow_a_suspension() {
     let log = Log::default();
     let node = node("a", &log, async |cx: JobContext| {
@@ -312,7 +312,7 @@ async fn middleware_wraps_every_attempt_in_order_and_cannot_swallow_a_suspension
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn many_parents_and_their_children_finish_on_a_node_with_one_slot() {
     let log = Log::default();
     let node = node("a", &log, async |cx: JobContext| {
@@ -330,7 +330,7 @@ async fn many_parents_and_their_children_finish_on_a_node_with_one_slot() {
     assert_eq!(log.take().len(), 2 * parents);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_progress_and_outcome_can_be_followed_from_another_node() {
     let worker = node("a", &Log::default(), async |cx: JobContext| {
         cx.progress(1, 2, "waiting");
@@ -358,7 +358,7 @@ async fn job_progress_and_outcome_can_be_followed_from_another_node() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn undecodable_job_waits_for_a_node_with_a_newer_handler() {
     let log = Log::default();
     let old = Mesh::builder("old").bind("127.0.0.1:0").job(async |Flow, cx: JobContext| {

@@ -142,7 +142,7 @@ async fn meet(_: Meet, seen: Data<Seen>, cx: JobContext) -> Result<String, JobEr
     met.map(|()| me).map_err(|_| JobError::permanent("the test is over"))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
     // The other two nodes join through the first node, and steal from it. One of them uses the
     // current wire version, and the other uses the next version.
@@ -172,7 +172,7 @@ async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn join_fails_with_a_clear_error_if_wire_versions_differ_by_two() {
     for (of_seed, of_joiner) in [(0, 2), (2, 0)] {
         let store = shared_store();
@@ -192,7 +192,7 @@ async fn join_fails_with_a_clear_error_if_wire_versions_differ_by_two() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     let store = shared_store();
     let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
@@ -229,7 +229,7 @@ async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     assert_eq!(started.len(), 60);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failing_node_is_quarantined_until_it_is_repaired() {
     static IS_BROKEN: AtomicBool = AtomicBool::new(true);
     async fn save(job: Nap, cx: JobContext) -> Result<String, JobError> {
@@ -285,7 +285,7 @@ async fn failing_node_is_quarantined_until_it_is_repaired() {
     assert_eq!(changes, [(true, scope.clone()), (false, scope)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_run_on_the_node_that_owns_their_routing_key() {
     let store = shared_store();
     // The nodes only claim jobs when nudged, so the routing key alone decides where a job runs.
@@ -310,7 +310,7 @@ async fn jobs_run_on_the_node_that_owns_their_routing_key() {
     shut_down_all(&nodes).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_cannot_start_with_the_id_of_a_live_node() {
     let store = shared_store();
     let first = node("twin", &store).start().await.unwrap();
@@ -322,7 +322,7 @@ async fn node_cannot_start_with_the_id_of_a_live_node() {
     again.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn peers_see_the_tags_of_a_node_and_later_changes_to_them() {
     let store = shared_store();
     let a = node("a", &store).tags([("zone", "eu"), ("role", "db")]).start().await.unwrap();
@@ -345,7 +345,7 @@ async fn peers_see_the_tags_of_a_node_and_later_changes_to_them() {
     shut_down_all(&[a, b]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn seed_may_be_multi_address_hostname_or_ipv6() {
     let store = shared_store();
     // `localhost` also resolves to ::1, where no node listens.
@@ -365,7 +365,7 @@ async fn seed_may_be_multi_address_hostname_or_ipv6() {
     shut_down_all(&[first, second]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_reports_round_trip_times_and_health() {
     let store = shared_store();
     let nodes = start_all(&["a", "b"], &store).await;
@@ -381,7 +381,7 @@ async fn node_reports_round_trip_times_and_health() {
     nodes[0].shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_seed_that_is_down_is_reported_and_tried_again() {
     let store = shared_store();
     let free = meshwork_test_support::ports::reserved();
@@ -398,7 +398,7 @@ async fn a_seed_that_is_down_is_reported_and_tried_again() {
     shut_down_all(&[early, late]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn membership_stream_has_snapshot_then_ordered_events() {
     let store = shared_store();
     let first = node("first", &store).start().await.unwrap();
@@ -428,7 +428,7 @@ async fn next_event(
     events.next().await.and_then(Delivery::event).expect("the node lives and nothing is missed")
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_releases_unstarted_jobs() {
     let store = shared_store();
     let nodes = start_all(&["leaver"], &store).await;
@@ -443,7 +443,7 @@ async fn drain_releases_unstarted_jobs() {
     heir.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reaped_node_reregisters_and_all_jobs_finish() {
     let handle = memory_store();
     let gate = watch::Sender::new(false);
@@ -502,7 +502,7 @@ impl actix::Handler<MembershipDelivery> for Slow {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn slow_subscriber_gets_missed_count_and_delays_no_others() {
     use actix::Actor;
     let store = shared_store();
@@ -543,7 +543,7 @@ async fn slow_subscriber_gets_missed_count_and_delays_no_others() {
     first.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_without_slots_can_enqueue_jobs_but_runs_none() {
     let store = shared_store();
     let front = node("front", &store).slots(0).start().await.unwrap();
@@ -572,7 +572,7 @@ async fn rare(_: Rare, cx: JobContext) -> Result<u32, JobError> {
     Ok(cx.attempt())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
     let store = shared_store();
     // This node accepts the job but cannot run it. The only node with the handler starts later.
@@ -585,7 +585,7 @@ async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
     shut_down_all(&[without, with]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dropping_a_handle_or_a_shutdown_future_stops_neither_the_node_nor_its_shutdown() {
     let store = shared_store();
     let gate = watch::Sender::new(false);
@@ -613,7 +613,7 @@ async fn dropping_a_handle_or_a_shutdown_future_stops_neither_the_node_nor_its_s
     drop((tickets, jobs));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_shutdowns_use_earliest_deadline() {
     let only = node("only", &shared_store()).start().await.unwrap();
     let mut events = only.job_events(64);
@@ -627,7 +627,7 @@ async fn concurrent_shutdowns_use_earliest_deadline() {
     drop(tickets);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn only_one_of_two_racing_nodes_with_same_id_starts() {
     let store = shared_store();
     let both = [node("twin", &store).start(), node("twin", &store).start()];
@@ -639,7 +639,7 @@ async fn only_one_of_two_racing_nodes_with_same_id_starts() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn superseded_node_stops_without_reregistering() {
     let handle = memory_store();
     // Use a short lease, because the node only learns of its replacement when it next renews the

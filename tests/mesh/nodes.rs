@@ -54,7 +54,7 @@ async fn status(seen_by: &Mesh, of: &Mesh) -> NodeStatus {
     seen_by.nodes().await.unwrap().into_iter().find(|it| it.node == *of.id()).unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rates_and_a_quarantine_are_visible_from_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let good = node("good", &folder).start().await.unwrap();
@@ -89,7 +89,7 @@ async fn rates_and_a_quarantine_are_visible_from_another_node() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_details_show_which_per_node_limit_blocks_the_job() {
     let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
     let a = node("a", &folder).data(gate.clone()).job(hold).queue_slots("default", 1);
@@ -108,7 +108,7 @@ async fn job_details_show_which_per_node_limit_blocks_the_job() {
     assert_eq!(a.outcome(&tickets[1]).await, Ok(Outcome::Succeeded(1)));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
     let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
     let a = node("a", &folder).start().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_stops_the_app_server_before_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", &folder).start().await.unwrap();
@@ -160,7 +160,7 @@ async fn drain_stops_the_app_server_before_the_node() {
     assert_eq!(mesh.stopped().await, StopReason::Drained);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn an_idle_node_writes_only_its_first_report() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", &folder).start().await.unwrap();
@@ -177,7 +177,7 @@ async fn an_idle_node_writes_only_its_first_report() {
     assert_eq!(reports, Ok(0));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn broken_unlinked_node_leaves_the_last_attempt_of_a_job_to_its_peer() {
     let folder = meshwork_test_support::folder_in_memory();
     let good = node("good", &folder).poll_interval(Duration::from_millis(400));
@@ -195,7 +195,7 @@ async fn broken_unlinked_node_leaves_the_last_attempt_of_a_job_to_its_peer() {
     tokio::join!(good.shutdown(Duration::ZERO), broken.shutdown(Duration::ZERO));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn nodes_without_seeds_form_one_hash_ring_and_share_long_jobs() {
     let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
     let mut nodes = Vec::new();

@@ -52,7 +52,7 @@ async fn add_job(t: &Subject, n: u64) {
 // The store's clock is frozen in these tests, so a census only expires when a test advances the
 // clock.
 
-#[actix::test]
+#[test_macros::actix]
 async fn many_viewers_on_many_nodes_share_one_census() {
     let mut t = Subject::sqlite();
     let counts = spy(&mut t.store.basis);
@@ -69,7 +69,7 @@ async fn many_viewers_on_many_nodes_share_one_census() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn another_node_takes_the_census_if_the_first_does_not_finish_in_time() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
@@ -86,7 +86,7 @@ async fn another_node_takes_the_census_if_the_first_does_not_finish_in_time() {
     assert_eq!(counts(), 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn running_jobs_and_answering_health_checks_cause_no_census() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
@@ -110,7 +110,7 @@ async fn running_jobs_and_answering_health_checks_cause_no_census() {
     assert_eq!(counts(), 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_reads_the_census_only_while_its_overview_has_a_viewer() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
@@ -132,7 +132,7 @@ async fn node_reads_the_census_only_while_its_overview_has_a_viewer() {
     assert_eq!(counts(), 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queue_pauses_and_forced_recounts_appear_before_the_census_expires() {
     let mut t = Subject::memory();
     let counts = spy(&mut t.store.basis);
@@ -150,7 +150,7 @@ async fn queue_pauses_and_forced_recounts_appear_before_the_census_expires() {
     assert_eq!(counts(), 2);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn forced_censuses_are_rate_limited() {
     let mut t = Subject::memory();
     let counts = spy(&mut t.store.basis);
@@ -164,7 +164,7 @@ async fn forced_censuses_are_rate_limited() {
     assert_eq!(counts() as u64, 1 + FORCED_BURST);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_last_census_is_served_while_the_store_is_down() {
     let t = Subject::memory();
     add_job(&t, 1).await;
@@ -181,7 +181,7 @@ async fn the_last_census_is_served_while_the_store_is_down() {
     assert_eq!((never.counted_ms, never.store.ok, never.attention.len()), (None, false, 1));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_census_is_reported_as_an_outage_only_if_no_recent_one_exists() {
     let (mut t, closed) = (Subject::memory(), Subject::memory());
     closed.store.close().await;
@@ -197,7 +197,7 @@ async fn failed_census_is_reported_as_an_outage_only_if_no_recent_one_exists() {
     eventually("the failure shows", async || !node.get().await.store.ok).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn overview_warns_about_an_overdue_schedule() {
     let t = Subject::memory();
     let definition = ScheduleDefinition {
@@ -225,7 +225,7 @@ async fn overview_warns_about_an_overdue_schedule() {
     assert!(t.store.call(ReadCensus::default()).await.unwrap().record.unwrap().contains("hourly"));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn all_nodes_export_the_same_metrics_for_a_bounded_number_of_queues() {
     let t = Subject::memory();
     let store = Store::shared(t.store.clone());

@@ -10,17 +10,17 @@ use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSeria
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
-#[actix::test]
+#[test_macros::actix]
 async fn rules_can_shorten_or_extend_default_retention() {
     prune_under_rules(None, false).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_without_its_own_retention_rules_follows_the_stored_rules() {
     tokio::join!(prune_under_rules(Some("b"), false), prune_under_rules(Some("c"), false));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_rewrites_retention_rules_that_the_store_lost_before_it_prunes_jobs() {
     prune_under_rules(None, true).await;
 }
@@ -73,7 +73,7 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
     assert_eq!(mesh.counts().await.unwrap().of(meshwork::JobState::Succeeded), kept);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn setting_one_retention_period_keeps_other_stored_periods() {
     let (t, week) = (Subject::sqlite(), Retention::new().succeeded);
     for (retention, kept_forever) in [

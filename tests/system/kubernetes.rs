@@ -241,7 +241,7 @@ impl Drop for Pod<'_> {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pods_form_a_mesh_and_answer_their_probes_and_scrapes() {
     if !geteuid().is_root() {
         return skip("only root can run a node as the pods' user");

@@ -19,7 +19,7 @@ fn promtool() -> Command {
     Command::new(if unpacked.exists() { unpacked } else { "promtool".into() })
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn metrics_are_well_formed() {
     let (_mesh, _page, text) = metrics::scrape().await;
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -75,7 +75,7 @@ async fn proxy(Proxy(connections): Proxy) -> Result<(), JobError> {
 
 /// `join_all` runs a tenant's many small futures in one poll, which the fair scheduler cannot
 /// interrupt. That stalls the thread for 300 ms.
-#[actix::test]
+#[test_macros::actix]
 async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     let mesh = Mesh::builder("a").job(proxy).start().await.unwrap();
     let jobs = [("popular", 1_500), ("bystander", 1)];
@@ -91,7 +91,7 @@ async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     assert_bystander_alert(&text, Some(r#"{tenant="popular"}"#));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flood_on_a_web_server_raises_an_alert_naming_the_tenant() {
     let mesh = Mesh::builder("a").start().await.unwrap();
     let (dashboard, ledger) = (Dashboard::new(&mesh, Access::local()).unwrap(), Arc::default());
@@ -124,7 +124,7 @@ async fn flood_on_a_web_server_raises_an_alert_naming_the_tenant() {
 }
 
 /// Locking the database simulates a slow commit of the tenant `import`.
-#[actix::test]
+#[test_macros::actix]
 async fn wait_for_the_store_raises_an_alert_unless_the_tenant_has_its_own_backlog() {
     for (jobs, alert) in [(1, Some(r#"{resource="store",tenant="import"}"#)), (200, None)] {
         let folder = tempfile::tempdir().unwrap();

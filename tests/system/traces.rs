@@ -101,7 +101,7 @@ fn path(spans: &Spans, (service, span): &(String, Span)) -> String {
     parent.map_or(own.clone(), |parent| format!("{} > {own}", path(spans, parent)))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn request_trace_includes_spans_from_other_nodes_and_workers() {
     role::play("worker", |_| actix::System::new().block_on(worker()));
     role::play("app", |seed| actix::System::new().block_on(app(seed[0])));

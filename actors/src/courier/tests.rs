@@ -139,7 +139,7 @@ async fn pair() -> [Node; 2] {
     [a, b]
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn round_trips_reuse_one_connection_in_each_direction() {
     let [mut a, mut b] = pair().await;
     for n in 0..100_u32 {
@@ -162,7 +162,7 @@ fn stop_clock() -> std::sync::mpsc::Sender<()> {
     guard
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rotating_encryption_keys_under_load_neither_loses_nor_reorders_payloads() {
     // Stop the clock, because both nodes encrypt on this thread. On a busy machine, that can take
     // longer than the timeout for receipts.
@@ -181,7 +181,7 @@ async fn rotating_encryption_keys_under_load_neither_loses_nor_reorders_payloads
     assert_eq!((a.dials(), a.events.len()), (2, 0));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_fault_that_can_lose_payloads_is_reported_to_the_service() {
     let faults: [fn(&Node, &Node); 8] = [
         |a, _| a.send("stranger", &[1]),
@@ -209,7 +209,7 @@ async fn every_fault_that_can_lose_payloads_is_reported_to_the_service() {
     futures_util::future::join_all(cases).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unsent_payloads_are_returned_with_their_cause_instead_of_reported_as_lost() {
     let (mut a, mut b) = (Node::start_with("a", true), Node::start("b"));
     // The handshake fails, because another node answers at that address.
@@ -226,7 +226,7 @@ async fn unsent_payloads_are_returned_with_their_cause_instead_of_reported_as_lo
     assert_eq!((b.next().await, a.events.len()), (Some(vec![2]), 0));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn payloads_from_unknown_peer_are_not_delivered() {
     let [mut a, b] = ["a", "b"].map(Node::start);
     a.knows(b.me.clone());

@@ -488,7 +488,7 @@ mod tests {
         ResultCollector::new(&identity, metrics, recipients).start_fair().into_addr()
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn abandoned_waiter_is_removed() {
         let collector = collector();
         let waits = collector.send(Await(JobId::new()));

@@ -252,13 +252,13 @@ pub(crate) mod tests {
         offers.try_into().unwrap()
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn steal_requests_of_a_member_are_served_until_it_exceeds_the_rate_limit() {
         let offers = ask_twice(listen(true), "thief", 7).await;
         assert_eq!(offers, [Offer { offer: 4, ..empty_offer(5) }, empty_offer(6)]);
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn thief_with_an_unknown_name_or_a_wrong_generation_gets_empty_offers() {
         let addr = listen(true);
         for (thief, generation) in [("stranger", 7), ("thief", 6), ("thief", 8)] {
@@ -267,7 +267,7 @@ pub(crate) mod tests {
         assert_eq!(ask_twice(addr, "thief", 7).await[0].offer, 4, "nor does the rate limit");
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn node_with_stealing_disabled_offers_nothing() {
         assert_eq!(ask_twice(listen(false), "thief", 7).await, [empty_offer(5), empty_offer(6)]);
     }

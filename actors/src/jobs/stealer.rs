@@ -522,7 +522,7 @@ mod tests {
         (thief.generation, channel)
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn thief_sends_no_request_if_another_node_answers_at_the_address_of_the_victim() {
         for other in [endpoint("other", 1), endpoint("victim", 2)] {
             let (connector, mut streams) = mpsc::unbounded_channel();
@@ -534,7 +534,7 @@ mod tests {
         }
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn thief_reconnects_after_getting_a_new_lease() {
         let (connector, mut streams) = mpsc::unbounded_channel();
         let (deque, mut released) = mpsc::unbounded_channel();

@@ -440,7 +440,7 @@ mod tests {
     use super::*;
     use crate::transport::links::TcpConnector;
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn connect_any_uses_first_address_that_accepts() {
         // A bound socket that does not listen refuses connections, and prevents other tests from
         // using its port.

@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn deadlines_fire_once_each_in_time_order() {
         let (heard, mut rings) = mpsc::unbounded_channel();
         let ringer = AlarmActor { driver: Driver::new(Alarms::default()), heard }.start_fair();

@@ -240,7 +240,7 @@ mod tests {
         }
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn messages_sent_before_an_actor_starts_are_answered_once_it_runs() {
         let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
@@ -250,7 +250,7 @@ mod tests {
         running.stop().await;
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn mailbox_delay_caused_by_a_blocked_thread_is_recorded() {
         let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
@@ -270,7 +270,7 @@ mod tests {
         running.stop().await;
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn actor_keeps_running_after_all_its_addresses_are_dropped() {
         let (deaths, mut reports) = DeathReporter::new();
         let running =
@@ -286,7 +286,7 @@ mod tests {
         other.stop().await;
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn stopping_an_arbiter_reports_each_of_its_actors_as_dead() {
         let (deaths, mut reports) = DeathReporter::new();
         let arbiter = Arbiter::new();
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(reports.recv().await.unwrap().actor, "Late");
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn actor_panic_is_reported_but_a_requested_stop_is_not() {
         let (deaths, mut reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);

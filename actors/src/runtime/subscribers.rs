@@ -507,7 +507,7 @@ mod tests {
         }
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn every_event_is_either_delivered_to_a_slow_actor_or_reported_as_missed() {
         let counter = Counter::default().start_fair();
         let (seen, mut deliveries) = mpsc::unbounded_channel();

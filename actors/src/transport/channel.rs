@@ -405,7 +405,7 @@ pub(crate) mod tests {
         (near.unwrap().0, far.unwrap().0)
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn send_times_out_when_peer_stops_reading() {
         tokio::time::pause();
         let (mut near, _far) = pair(&endpoint("a", 1), &endpoint("b", 1)).await;
@@ -413,7 +413,7 @@ pub(crate) mod tests {
         assert!(matches!(error, LinkError::WriteTimeout), "{error}");
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn channel_keeps_working_during_key_rotation_until_its_encryption_key_is_removed() {
         let (a, b) = (endpoint("a", 1), endpoint("b", 1));
         let (mut near, mut far) = pair(&a, &b).await;

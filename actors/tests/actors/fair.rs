@@ -98,7 +98,7 @@ impl Handler<Add> for Fair {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn message_flood_does_not_starve_other_tasks() {
     const FLOOD: usize = 10_000;
     let count = Count::default();
@@ -144,7 +144,7 @@ async fn assert_idles(what: &str, turns: impl Fn() -> u64) {
     assert_eq!(counts[0], counts[1], "{what} spins");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actors_and_futures_with_extreme_budgets_finish_their_work_without_spinning() {
     let times = [Duration::ZERO, Duration::from_nanos(1), Duration::MAX];
     let budgets = times.map(|time| [0, 1, u32::MAX].map(|steps| Budget { steps, time }));
@@ -196,7 +196,7 @@ async fn actors_and_futures_with_extreme_budgets_finish_their_work_without_spinn
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queued_messages_are_handled_after_last_address_is_dropped() {
     let count = Count::default();
     let fair = Fair { count: count.clone(), ..Fair::default() };
@@ -253,7 +253,7 @@ impl StreamHandler<()> for Fair {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn endless_work_starves_neither_timers_nor_other_tasks() {
     for work in [
         EndlessWork::Messages,
@@ -284,7 +284,7 @@ async fn endless_work_starves_neither_timers_nor_other_tasks() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn ping_and_stop_bypass_backlog_and_abandoned_requests_are_skipped() {
     let count = Count::default();
     let fair = Fair { count: count.clone(), ..Fair::default() };
@@ -337,7 +337,7 @@ impl Handler<Try> for Panicking {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn supervised_actor_restarts_after_panic_and_keeps_address_and_messages() {
     let starts = Count::default();
     let unlucky = Panicking { starts: starts.clone(), handled: 0 };
@@ -384,7 +384,7 @@ async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
     (polls.get(), most)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tenant_set_polls_each_future_once_and_yields_when_its_budget_is_spent() {
     const FUTURES: usize = 10_000;
     let (polls, _) = polls_of(FUTURES, FuturesUnordered::from_iter).await;
@@ -427,7 +427,7 @@ impl Drop for SelfWaking {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn self_waking_futures_run_round_robin_and_free_their_entries() {
     let mut set = TenantSet::with_budget(COUNTED);
     let restless = |polls_left| SelfWaking { polls_left, waker: None };
@@ -446,7 +446,7 @@ async fn self_waking_futures_run_round_robin_and_free_their_entries() {
     assert!(TenantSet::<SelfWaking>::new().next().await.is_none());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn charged_stream_yields_when_its_items_have_used_up_the_budget() {
     let most_of = async |cost| {
         let count = Count::default();
@@ -462,7 +462,7 @@ async fn charged_stream_yields_when_its_items_have_used_up_the_budget() {
     assert_eq!(most_of(16).await, 8, "of 128 units");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn set_of_self_waking_futures_yields_after_each_time_slice() {
     const POLLS: usize = 10_000;
     let count = Count::default();

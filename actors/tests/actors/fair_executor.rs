@@ -36,7 +36,7 @@ async fn busy(polls: usize, of: Rc<Cell<usize>>) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tenant_gets_no_extra_time_by_spawning_more_futures_or_waking_them() {
     let executor = FairExecutor::start(stepwise());
     let (loud, quiet) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
@@ -54,7 +54,7 @@ async fn tenant_gets_no_extra_time_by_spawning_more_futures_or_waking_them() {
     assert!(meanwhile < 20_000, "{meanwhile} polls of loud beside 100 of quiet");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn executor_yields_to_other_tasks_after_each_time_slice() {
     let turn = Budget { steps: 8, time: Duration::MAX };
     let executor = FairExecutor::start(ExecutorOptions { turn, ..ExecutorOptions::default() });
@@ -71,7 +71,7 @@ async fn executor_yields_to_other_tasks_after_each_time_slice() {
     assert_eq!(most, 8);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn executor_survives_a_panicking_future_whose_drop_spawns_and_wakes() {
     struct WakesInDrop(Rc<Notify>, std::task::Waker, FairExecutor<&'static str>);
 
@@ -98,7 +98,7 @@ async fn executor_survives_a_panicking_future_whose_drop_spawns_and_wakes() {
     yield_until(|| executor.is_empty()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn futures_can_be_woken_from_other_threads() {
     let executor = FairExecutor::start(ExecutorOptions::default());
     let heard = Rc::new(Cell::new(0));
@@ -127,7 +127,7 @@ async fn futures_can_be_woken_from_other_threads() {
     assert_eq!(begun, [2, 2]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn futures_over_the_limit_are_rejected_and_dropped() {
     let options = ExecutorOptions { tenant_max: 2, max: 3, ..stepwise() };
     let executor = FairExecutor::start(options);
@@ -147,7 +147,7 @@ async fn futures_over_the_limit_are_rejected_and_dropped() {
     executor.spawn("c", pending()).unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn executor_finishes_its_futures_after_handles_are_dropped() {
     let order = Rc::new(RefCell::new(Vec::new()));
     let (go, gone) = (Rc::new(Notify::new()), Rc::new(Notify::new()));

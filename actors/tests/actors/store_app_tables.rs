@@ -20,7 +20,7 @@ const MIGRATION: &str = "
         INSERT INTO meshwork_inbox (job) VALUES (json_object('handler', 'h', 'id', NEW.x));
     END;";
 
-#[actix::test]
+#[test_macros::actix]
 async fn application_and_store_can_create_their_tables_in_one_file_in_either_order() {
     for is_application_first in [true, false] {
         let folder = tempfile::tempdir().unwrap();
@@ -56,7 +56,7 @@ async fn application_and_store_can_create_their_tables_in_one_file_in_either_ord
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn application_statistics_do_not_change_store_query_plans() {
     let folder = tempfile::tempdir().unwrap();
     let (path, options) = (folder.path().join("app.db"), SqliteOptions::default());

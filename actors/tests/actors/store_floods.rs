@@ -110,7 +110,7 @@ async fn requests_ahead(flood: &(Tenant, Kind), probe: &(Tenant, Kind)) -> usize
     ahead
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn request_waits_for_at_most_one_commit_of_any_other_account() {
     let [busy, quiet] = ["busy", "quiet"].map(|name| Tenant::new(name).unwrap());
     let kinds = [Kind::Jobs, Kind::Output, Kind::Signal, Kind::Turns];

@@ -35,7 +35,7 @@ async fn die(store: &StoreHandle, n: u64) {
     assert_eq!(finish(store, vec![ended]).await, [true]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_notifies_only_a_running_job_of_signals_and_finished_children() {
     let folder = tempfile::tempdir().unwrap();
     let mut memory = MemoryStore::default();
@@ -91,7 +91,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
     open(path)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_unwinds_the_remaining_descendants_of_a_compensated_flow() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -140,7 +140,7 @@ async fn migration_unwinds_the_remaining_descendants_of_a_compensated_flow() {
     assert_eq!(Connection::open(&path).unwrap().prepare(left).unwrap().exists([]), Ok(false));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rewind_restores_signals_that_were_received_before_the_migration() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

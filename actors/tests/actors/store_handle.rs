@@ -6,7 +6,7 @@ use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Identify, StoreError};
 
-#[actix::test]
+#[test_macros::actix]
 async fn request_to_a_full_mailbox_is_sent_when_polled_and_an_abandoned_one_is_skipped() {
     let unstarted = Unstarted::<MemoryStore>::new("MemoryStore", 1);
     let store = StoreHandle::of(&unstarted.addr());

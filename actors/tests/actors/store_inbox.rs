@@ -76,7 +76,7 @@ fn every_option_of_a_request_survives_the_json_form() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn valid_rows_become_jobs_and_invalid_rows_become_dead_jobs() {
     let t = Subject::sqlite();
     let file = connect(&t);
@@ -97,7 +97,7 @@ async fn valid_rows_become_jobs_and_invalid_rows_become_dead_jobs() {
     assert_eq!(count(&file, "meshwork_inbox"), 0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn inbox_converts_1_and_0_to_booleans_only_in_boolean_options() {
     let t = Subject::sqlite();
     let file = connect(&t);
@@ -121,7 +121,7 @@ async fn inbox_converts_1_and_0_to_booleans_only_in_boolean_options() {
     assert_eq!(count(&file, "job WHERE error LIKE '%(the field `at_most_once`)'"), 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_batch_is_stored_as_dead_jobs_without_overwriting_existing_jobs() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
@@ -136,7 +136,7 @@ async fn invalid_batch_is_stored_as_dead_jobs_without_overwriting_existing_jobs(
     assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rejected_inbox_row_does_not_block_other_rows() {
     let t = Subject::sqlite();
     let file = connect(&t);
@@ -153,7 +153,7 @@ async fn rejected_inbox_row_does_not_block_other_rows() {
     assert_stored(&t.store, &job(3, r#","queue":"q""#)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_turns_all_inbox_rows_into_jobs_before_answering_a_request() {
     let t = Subject::sqlite();
     let (other, arbiter) = start_sqlite(&t.path(), &Default::default());
@@ -180,7 +180,7 @@ async fn store_turns_all_inbox_rows_into_jobs_before_answering_a_request() {
     arbiter.stop();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn id_of_a_duplicate_job_is_an_alias_until_the_original_job_is_pruned() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
@@ -203,7 +203,7 @@ async fn id_of_a_duplicate_job_is_an_alias_until_the_original_job_is_pruned() {
     assert_eq!(count(&file, "meshwork_inbox_duplicates"), 0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reads_by_the_id_of_a_duplicate_describe_the_original_job() {
     let t = Subject::sqlite_shared();
     let [a] = register(&t.store, ["a"]).await;
@@ -242,7 +242,7 @@ async fn reads_by_the_id_of_a_duplicate_describe_the_original_job() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_delay_counts_from_when_its_inbox_row_was_inserted() {
     let t = Subject::sqlite();
     let earlier = "INSERT INTO meshwork_inbox (job, inserted_ms) VALUES (?1, ?2)";
@@ -252,14 +252,14 @@ async fn job_delay_counts_from_when_its_inbox_row_was_inserted() {
     assert_eq!(summary.accepted_ms, START_MS - 45_000);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_gets_the_defaults_of_its_handler() {
     let t = Subject::sqlite();
     assert_defaults(&t.store, async |text| assert_eq!(connect(&t).execute(INSERT, [text]), Ok(1)))
         .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn outcome_of_a_debounced_job_is_copied_to_the_replaced_jobs_in_batches() {
     let t = Subject::sqlite_shared();
     let [a] = register(&t.store, ["a"]).await;
@@ -297,7 +297,7 @@ async fn outcome_of_a_debounced_job_is_copied_to_the_replaced_jobs_in_batches() 
     assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn expired_job_frees_unique_key_before_next_row_is_admitted() {
     let t = Subject::sqlite_shared();
     t.clock.advance(Duration::from_secs(2));

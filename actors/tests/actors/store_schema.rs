@@ -46,7 +46,7 @@ fn catalog_of(script: &str) -> BTreeSet<String> {
     catalog(&file)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn current_schema_equals_the_result_of_the_migrations() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

@@ -49,7 +49,7 @@ fn options() -> SqliteOptions {
     SqliteOptions { clock: TestClock::new().source(), ..SqliteOptions::default() }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -68,7 +68,7 @@ async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
     assert_eq!(check, Ok("ok".to_owned()));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn make_shrinkable_rewrites_an_old_file_only_if_the_file_is_not_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -97,7 +97,7 @@ async fn make_shrinkable_rewrites_an_old_file_only_if_the_file_is_not_in_use() {
     assert!(prune(&node).await >= 7);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn write_ahead_log_shrinks_after_a_long_read_without_waiting_for_the_reader() {
     let folder = tempfile::tempdir().unwrap();
     let (path, log) = (folder.path().join("jobs.db"), folder.path().join("jobs.db-wal"));
@@ -129,7 +129,7 @@ async fn write_ahead_log_shrinks_after_a_long_read_without_waiting_for_the_reade
     assert_eq!(renew(&store, &a).await, Ok(vec![]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn wal_resets_while_several_processes_keep_writing() {
     let t = Subject::sqlite();
     let log = t.path().with_extension("db-wal");

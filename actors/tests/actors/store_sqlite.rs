@@ -95,7 +95,7 @@ fn revert_to_version_1(file: &Connection) {
     file.execute_batch(&format!("{}; {indexes}", drops.join("; "))).unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn older_database_is_migrated_with_its_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -130,7 +130,7 @@ async fn older_database_is_migrated_with_its_jobs() {
     assert_eq!(*claim_due(&store, &a, 1).await[0].spec, spec(3));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queue_changes_by_another_process_take_effect_as_soon_as_they_commit() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -170,7 +170,7 @@ fn newer_database_is_rejected_and_unchanged() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn an_insert_fails_if_any_file_of_the_database_was_removed() {
     for name in ["jobs.db", "jobs.db-wal", "jobs.db-shm"] {
         let t = Subject::sqlite();
@@ -187,7 +187,7 @@ async fn an_insert_fails_if_any_file_of_the_database_was_removed() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn writes_fail_after_newer_version_upgrades_database() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -244,7 +244,7 @@ fn a_database_that_another_program_keeps_locked_is_reported() {
 }
 
 /// One request makes the batch fail. The other requests succeed when the store retries them.
-#[actix::test]
+#[test_macros::actix]
 async fn failed_request_does_not_fail_rest_of_batch() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -288,7 +288,7 @@ fn poison(path: &Path) {
         .unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_transaction_changes_nothing_and_reports_cause() {
     let clock = TestClock::new();
     let folder = tempfile::tempdir().unwrap();
@@ -328,7 +328,7 @@ async fn failed_transaction_changes_nothing_and_reports_cause() {
 
 /// The queue is bounded, every request gets a reply, and a lease operation is accepted even when
 /// the queue is full.
-#[actix::test]
+#[test_macros::actix]
 async fn full_request_queue_rejects_inserts_but_accepts_lease_operations() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
@@ -354,7 +354,7 @@ async fn full_request_queue_rejects_inserts_but_accepts_lease_operations() {
     store.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_view_is_readable_with_plain_sql() {
     let t = Subject::sqlite();
     let [a, b] = register(&t.store, ["a", "b"]).await;
@@ -421,7 +421,7 @@ fn cases(connection: &Connection) -> String {
     sql[from..to].to_owned()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lease_and_fencing_tokens_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -453,7 +453,7 @@ async fn lease_and_fencing_tokens_survive_restart() {
     arbiter.stop();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unreadable_row_does_not_block_other_claims() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -476,7 +476,7 @@ async fn unreadable_row_does_not_block_other_claims() {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(5), 1, 1)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn list_scans_bounded_number_of_jobs_per_request() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -502,7 +502,7 @@ async fn list_scans_bounded_number_of_jobs_per_request() {
     assert_eq!(pages().await, [vec![id(0)]]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn single_job_costs_two_small_commits() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -529,7 +529,7 @@ fn commits(log: &Path) -> usize {
     log[32..].chunks_exact(24 + page_bytes).filter(|frame| frame[4..8] != [0; 4]).count()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_callers_share_commits() {
     const CALLERS: usize = 512;
     let folder = tempfile::tempdir().unwrap();
@@ -549,7 +549,7 @@ async fn concurrent_callers_share_commits() {
 }
 
 /// SQLite resets the write-ahead log after checkpointing 16 MB of it. These jobs write 60 MB.
-#[actix::test]
+#[test_macros::actix]
 async fn write_ahead_log_stays_small_while_a_hundred_thousand_jobs_are_inserted() {
     const LOG_BYTES_MAX: u64 = 32 << 20;
     let folder = tempfile::tempdir().unwrap();

@@ -14,7 +14,7 @@ use meshwork_test_support::stores::turn_requests::*;
 use meshwork_test_support::stores::*;
 use rusqlite::Connection;
 
-#[actix::test]
+#[test_macros::actix]
 async fn turns_that_change_nothing_write_nothing_to_the_log() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -31,7 +31,7 @@ async fn turns_that_change_nothing_write_nothing_to_the_log() {
     assert_eq!(fs::metadata(t.path().with_extension("db-wal")).unwrap().len(), 0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn resetting_a_timer_deletes_the_rows_of_the_old_timer() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -51,7 +51,7 @@ async fn resetting_a_timer_deletes_the_rows_of_the_old_timer() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn direct_actor_calls_cannot_overtake_messages_in_the_inbox_table() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
@@ -67,7 +67,7 @@ async fn direct_actor_calls_cannot_overtake_messages_in_the_inbox_table() {
     assert_eq!(open(&t.store, &a, reading("l")).await.next, NextWork::Blocked);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_turn_sends_a_nudge_only_when_a_dependent_job_is_unblocked() {
     let folder = tempfile::tempdir().unwrap();
     let mut sqlite =

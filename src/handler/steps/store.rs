@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn steps_are_read_from_the_store_only_if_the_job_has_any() {
         let closed = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         closed.close().await;

@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn blocked_arbiter_is_reported_by_name() {
         let (free, blocked) = (Arbiter::new(), Arbiter::new());
         let (release, held) = std::sync::mpsc::channel::<()>();

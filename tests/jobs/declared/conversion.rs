@@ -38,7 +38,7 @@ async fn stop_after(mesh: Mesh, flow: JobId, error: &str) {
     mesh.shutdown(HOUR).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn converted_flow_keeps_its_results_failures_and_output_and_halts_after_a_rollback() {
     let (log, store) = (Log::default(), shared_store());
     let deploy = async |node: MeshBuilder| {

@@ -20,7 +20,7 @@ async fn until(step: &StepContext, line: &str) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn running_step_finishes_and_is_undone_if_a_concurrent_step_fails_or_panics() {
     for panics in [false, true] {
         let (test, flow, log) = start(async move |cx: FlowContext, _| {
@@ -50,7 +50,7 @@ async fn running_step_finishes_and_is_undone_if_a_concurrent_step_fails_or_panic
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn step_is_not_retried_if_a_select_drops_it_during_its_backoff() {
     let (test, flow, log) = start(async |cx: FlowContext, _| {
         let paid = tokio::select! {
@@ -64,7 +64,7 @@ async fn step_is_not_retried_if_a_select_drops_it_during_its_backoff() {
     assert_eq!(log.take(), ["card", "wallet"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_taken_by_an_abandoned_wait_goes_to_the_next_wait() {
     for continues in [false, true] {
         let (test, flow, _) = start(async move |cx: FlowContext, log: Log| {
@@ -89,7 +89,7 @@ async fn signal_taken_by_an_abandoned_wait_goes_to_the_next_wait() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flow_continues_only_after_other_branches_finish_their_retries_and_calls() {
     let (test, _, log) = start(async |cx: FlowContext, _| {
         let work = async {
@@ -109,7 +109,7 @@ async fn flow_continues_only_after_other_branches_finish_their_retries_and_calls
     assert_eq!(log.take(), ["ship", "ship", "called", "mail", "ship"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tokio_timeout_around_a_step_halts_the_flow_but_keeps_the_result_of_the_step() {
     let (test, flow, log) = start(async |cx: FlowContext, log: Log| {
         let card = cx.step("card", async |step| {
@@ -128,7 +128,7 @@ async fn tokio_timeout_around_a_step_halts_the_flow_but_keeps_the_result_of_the_
     assert_eq!(log.take(), ["timed out", "card"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn interrupted_try_of_a_dropped_step_runs_again_and_is_undone() {
     for (wins, goes_on) in [(true, true), (true, false), (false, true), (false, false)] {
         let handler = async move |cx: FlowContext, log: Log| {

@@ -8,17 +8,17 @@ use meshwork_test_support::generated::declared::harness::{
 };
 use meshwork_test_support::generated::harness::seeds;
 
-#[actix::test]
+#[test_macros::actix]
 async fn generated_flows_keep_the_rules() {
     check_in_a_test_mesh(seeds(30), |test| test).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn generated_flows_keep_the_rules_when_replayed_after_every_step() {
     check_in_a_test_mesh(seeds(30), TestMesh::replay_every_step).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn generated_flows_keep_the_rules_across_drains_and_crashes() {
     for drains in [true, false] {
         let folder = folder_in_memory();

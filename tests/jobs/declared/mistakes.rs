@@ -38,7 +38,7 @@ async fn make(mistake: &str, cx: &FlowContext, job: &JobContext) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn mistake_halts_a_flow_without_compensations_until_it_is_fixed() {
     for mistake in [
         "handler panicked",
@@ -88,7 +88,7 @@ impl Signal for PaidInWords {
     const NAME: &'static str = Paid::NAME;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn undecodable_signal_is_discarded_only_if_no_attempt_has_accepted_it() {
     let (test, flow, log) = start(async |cx: FlowContext, log: Log| {
         if log.count("broken") > log.count("fixed") {
@@ -110,7 +110,7 @@ async fn undecodable_signal_is_discarded_only_if_no_attempt_has_accepted_it() {
     assert_eq!(retry(&test, &flow).await, "Some(Some(Paid(1)))");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replay_may_change_the_arguments_of_children_but_not_their_order_or_number() {
     for (replayed, expected) in [
         ("ba cd", "the same children in another order"),
@@ -132,7 +132,7 @@ async fn replay_may_change_the_arguments_of_children_but_not_their_order_or_numb
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replay_after_every_step_finds_values_that_are_not_stored() {
     for expected in ["did not reach the stored step `1`", "other arguments", "finished"] {
         let handler = async move |cx: FlowContext, log: Log| {
@@ -157,7 +157,7 @@ async fn replay_after_every_step_finds_values_that_are_not_stored() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn blocking_handler_cannot_be_a_flow() {
     let node = Mesh::builder("a").job_blocking(|Flow, _: FlowContext| Ok(String::new()));
     let error = TestMesh::start(node).await.err().unwrap().to_string();

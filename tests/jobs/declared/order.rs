@@ -8,7 +8,7 @@ use meshwork::prelude::*;
 
 use super::fixtures::*;
 
-#[actix::test]
+#[test_macros::actix]
 async fn select_between_two_finished_steps_takes_the_earlier_result() {
     let (test, flow, _) = start(async |cx: FlowContext, _| {
         let (mut early, mut late) =
@@ -28,7 +28,7 @@ async fn select_between_two_finished_steps_takes_the_earlier_result() {
     assert_eq!(finish(&test, &flow).await, "early");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stream_yields_results_in_completion_order_even_if_it_is_polled_late() {
     let (test, flow, _) = start(async |cx: FlowContext, _| {
         let cx = &cx;

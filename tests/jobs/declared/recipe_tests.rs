@@ -34,7 +34,7 @@ async fn begin<J: Job>(test: &TestMesh, job: J) -> Ticket<J> {
     ticket
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn saga_books_once_and_is_undone_in_reverse_order() {
     let (test, log) = start().await;
     for (id, undone) in [(7, &[][..]), (13, &["cancel 1", "refund 13"])] {
@@ -49,7 +49,7 @@ async fn saga_books_once_and_is_undone_in_reverse_order() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn saga_cancels_the_flight_if_the_room_fails() {
     let (test, log) = start().await;
     begin(&test, Trip(21)).await;
@@ -58,7 +58,7 @@ async fn saga_cancels_the_flight_if_the_room_fails() {
     assert_eq!(log.take()[4..], ["/rooms 21", "cancel flight 2", "refund 21"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn approval_reminds_once_and_then_rejects() {
     let (test, log) = start().await;
     let (approved, ignored) = (begin(&test, Expense(1)).await, begin(&test, Expense(2)).await);
@@ -70,7 +70,7 @@ async fn approval_reminds_once_and_then_rejects() {
     assert_eq!(log.take(), ["/requests 1", "/requests 2", "/reminders 2"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn polling_uses_no_attempts_but_gives_up_at_its_time_limit() {
     let (test, log) = start().await;
     let export = begin(&test, Export(1)).await;
@@ -84,7 +84,7 @@ async fn polling_uses_no_attempts_but_gives_up_at_its_time_limit() {
     assert_eq!(test.drain().await.dead, ["the export took too long"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_can_postpone_a_timer_or_bring_it_forward() {
     let (test, _) = start().await;
     let began = test.now();
@@ -96,7 +96,7 @@ async fn signal_can_postpone_a_timer_or_bring_it_forward() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn fan_out_has_at_most_three_unfinished_children() {
     let (test, _) = start().await;
     let album = begin(&test, Album((1..=7).collect())).await;
@@ -107,7 +107,7 @@ async fn fan_out_has_at_most_three_unfinished_children() {
     assert_eq!(test.outcome(&album).await, Some(Outcome::Succeeded(28)));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn session_keeps_its_history_until_it_is_idle() {
     let (test, log) = start().await;
     for pause in [MINUTE, DAY, MINUTE] {
@@ -118,7 +118,7 @@ async fn session_keeps_its_history_until_it_is_idle() {
     assert_eq!(log.take(), ["/answers 1", "/answers 3", "/answers 1"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lock_is_held_across_a_sleep() {
     let (test, log) = start().await;
     begin(&test, Release(1)).await;
@@ -128,7 +128,7 @@ async fn lock_is_held_across_a_sleep() {
     assert_eq!(log.take(), ["/rollouts 1", "/canaries 2"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn status_is_readable_while_the_flow_sleeps() {
     let (test, _) = start().await;
     let order = begin(&test, Order(1)).await;

@@ -10,7 +10,7 @@ use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
 
-#[actix::test]
+#[test_macros::actix]
 async fn backoff_of_a_step_is_visible_to_operators_and_can_be_skipped() {
     let (test, flow, log) = start(async |cx: FlowContext, _| flaky(&cx, "ship", 2).await).await;
     let error = "the step `ship` failed (attempt 1 of 3): unavailable";
@@ -29,7 +29,7 @@ async fn backoff_of_a_step_is_visible_to_operators_and_can_be_skipped() {
     assert_eq!(test.mesh().steps(flow.id()).await.unwrap().len(), 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tries_count_neither_as_steps_nor_as_attempts_of_the_job() {
     let handler = async |cx: FlowContext, _| {
         flaky(&cx, "poll", 1_100).max_attempts(2_000).backoff(Duration::ZERO, Duration::ZERO).await
@@ -40,7 +40,7 @@ async fn tries_count_neither_as_steps_nor_as_attempts_of_the_job() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_wakes_a_flow_without_ending_the_backoff_of_another_branch() {
     let (test, flow, log) = start(async |cx: FlowContext, _| {
         let thank =
@@ -58,7 +58,7 @@ async fn signal_wakes_a_flow_without_ending_the_backoff_of_another_branch() {
     assert_eq!(finish(&test, &flow).await, "ship");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deadline_cuts_a_backoff_short() {
     let (test, _, log) = start(async |cx: FlowContext, _| {
         cx.deadline(HOUR / 2).await?;
@@ -91,7 +91,7 @@ async fn timeout_of_the_job_applies_to_each_try() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn manual_retry_gives_new_attempts_only_to_the_steps_that_failed_last() {
     let (test, flow, log) = start(async |cx: FlowContext, _| {
         flaky(&cx, "card", 1).max_attempts(1).await.unwrap_err();
@@ -108,7 +108,7 @@ async fn manual_retry_gives_new_attempts_only_to_the_steps_that_failed_last() {
     assert_eq!(test.mesh().steps(flow.id()).await.unwrap().len(), 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_step_needs_a_rewind_to_run_again_once_a_later_step_has_started() {
     let (test, flow, log) = start(async |cx: FlowContext, _| match flaky(&cx, "ship", 5).await {
         Err(error) => step(&cx, "refund").await.and(Err(error)),
@@ -122,7 +122,7 @@ async fn failed_step_needs_a_rewind_to_run_again_once_a_later_step_has_started()
     assert_eq!(finish(&test, &flow).await, "ship");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retry_reads_the_new_outcome_of_a_child_that_failed_or_panicked() {
     for (text, stopped) in [("fails", "dead: refused"), ("panics", "Failed: a child that the wait")]
     {
@@ -138,7 +138,7 @@ async fn retry_reads_the_new_outcome_of_a_child_that_failed_or_panicked() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retried_step_replaces_the_output_of_its_previous_try() {
     let (test, flow, _) = start(async |cx: FlowContext, _| {
         cx.step("first", async |step| step.emit(&0).await).await?;
@@ -161,7 +161,7 @@ async fn retried_step_replaces_the_output_of_its_previous_try() {
     assert_eq!(items.iter().map(|it| it.value).collect::<Vec<_>>(), [0, 3]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn test_context_makes_one_try_per_run() {
     let handler =
         async |Flow, cx: FlowContext| Ok(step(&cx, "pay").await? + &flaky(&cx, "ship", 1).await?);
@@ -172,7 +172,7 @@ async fn test_context_makes_one_try_per_run() {
     assert_eq!(testing::run(handler, &Flow, &cx).await.unwrap(), "preset ship");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn each_retry_is_counted_once_whatever_runs_beside_it() {
     let handler = async |cx: FlowContext, _| {
         let render = cx.step("render", async |step| {

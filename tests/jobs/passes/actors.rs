@@ -40,7 +40,7 @@ fn numbered(count: u64) -> Vec<Pass<'static>> {
     (0..count).map(pass).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn batch_replies_are_ordered_and_invalid_batch_is_rejected_whole() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).registry(echo()).workers(2).start().await.unwrap();
@@ -67,7 +67,7 @@ async fn batch_replies_are_ordered_and_invalid_batch_is_rejected_whole() {
     passes.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancel_message_completes_passes_as_cancelled() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).start().await.unwrap();
@@ -91,7 +91,7 @@ async fn cancel_message_completes_passes_as_cancelled() {
     passes.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn closures_and_workers_can_be_added_after_start() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).workers(1).start().await.unwrap();
@@ -140,7 +140,7 @@ impl Handler<PassDelivery> for Watcher {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn subscribers_receive_worker_and_pass_events() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).registry(echo()).workers(1).start().await.unwrap();
@@ -200,7 +200,7 @@ async fn subscribers_receive_worker_and_pass_events() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn shutdown_waits_for_running_passes_and_keeps_queued_ones() {
     let directory = tempfile::tempdir().unwrap();
     let registry = echo();
@@ -238,7 +238,7 @@ async fn shutdown_waits_for_running_passes_and_keeps_queued_ones() {
     passes.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn progress_arrives_intact_and_is_cleared_on_completion() {
     let directory = tempfile::tempdir().unwrap();
     let (registry, is_enough) = (PassRegistry::new(), Arc::new(AtomicBool::new(false)));
@@ -287,7 +287,7 @@ async fn progress_arrives_intact_and_is_cleared_on_completion() {
     passes.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn closure_gets_trace_context_with_tracestate_truncated_to_fit() {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let (directory, registry) = (tempfile::tempdir().unwrap(), PassRegistry::new());

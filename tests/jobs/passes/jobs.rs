@@ -93,7 +93,7 @@ async fn drained(mesh: Mesh, directory: &Path) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_runs_in_another_process_and_its_result_is_typed() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
@@ -118,7 +118,7 @@ async fn a_job_runs_in_another_process_and_its_result_is_typed() {
     drained(mesh, directory.path()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_is_retried_after_crashing_its_worker_process() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
@@ -140,7 +140,7 @@ async fn job_is_retried_after_crashing_its_worker_process() {
     drained(mesh, directory.path()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn timeout_kills_worker_and_job_is_retried_on_another() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
@@ -154,7 +154,7 @@ async fn timeout_kills_worker_and_job_is_retried_on_another() {
     drained(mesh, directory.path()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn worker_handler_error_determines_whether_job_is_retried() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
@@ -196,7 +196,7 @@ impl Job for MistypedSquare {
     type Output = Squared;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_is_retried_until_a_worker_joins() {
     let directory = tempfile::tempdir().unwrap();
     let impatient = passes(directory.path()).no_worker_after(Duration::from_millis(100));
@@ -216,7 +216,7 @@ async fn job_is_retried_until_a_worker_joins() {
     drained(mesh, directory.path()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn startup_fails_if_worker_process_handlers_lack_a_pass_configuration() {
     let builder = Mesh::builder("a").job_in_workers::<Square>(JobOptions::new());
     let error = builder.start().await.unwrap_err();
@@ -227,7 +227,7 @@ async fn startup_fails_if_worker_process_handlers_lack_a_pass_configuration() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failed_start_leaves_nothing_registered_in_pass_directory() {
     let directory = tempfile::tempdir().unwrap();
     let twice = node(directory.path()).job_in_workers::<Square>(JobOptions::new());
@@ -244,7 +244,7 @@ async fn failed_start_leaves_nothing_registered_in_pass_directory() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn worker_receives_trace_context_and_reports_progress() {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let directory = tempfile::tempdir().unwrap();

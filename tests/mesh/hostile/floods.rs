@@ -76,7 +76,7 @@ async fn flood_with_datagrams() {
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn slow_or_oversized_handshake_is_disconnected() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -164,7 +164,7 @@ async fn flood_with_connections() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replayed_handshake_opening_gets_no_reply_from_any_address() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));

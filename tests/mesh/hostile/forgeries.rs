@@ -25,7 +25,7 @@ use meshwork_test_support::specimens::{
 /// identifies no encryption key.
 const REFUSAL: &[u8] = b"\0\0\0\x04mw\x07\0";
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join() {
     let cluster = Cluster::start(2, &[1]).await;
     let wrong = format!("the peer does not have key {}", key(2).id());
@@ -45,7 +45,7 @@ async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join(
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn member_updates_from_a_peer_without_the_encryption_key_are_ignored() {
     let cluster = Cluster::start(3, &[1]).await;
     let table = cluster.target().members();
@@ -82,7 +82,7 @@ async fn member_updates_from_a_peer_without_the_encryption_key_are_ignored() {
     cluster.end().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn corrupt_or_truncated_datagrams_are_rejected() {
     let cluster = Cluster::start(3, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -106,7 +106,7 @@ async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serializ
     ways.len()
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[cfg_attr(not(target_os = "linux"), ignore = "exceeds the handshake rate of one loopback address")]
 async fn corrupt_or_truncated_frames_are_rejected() {
     let cluster = Cluster::start(3, &[1]).await;
@@ -140,7 +140,7 @@ async fn corrupt_or_truncated_frames_are_rejected() {
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replayed_messages_get_no_reply_from_any_node() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -166,7 +166,7 @@ async fn replayed_messages_get_no_reply_from_any_node() {
 
 /// The restarted node has no record that the member died, so its membership rules alone would
 /// accept a replayed update about that member.
-#[actix::test]
+#[test_macros::actix]
 async fn replay_attack_on_restarted_node_revives_no_member() {
     let mut cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -185,7 +185,7 @@ async fn replay_attack_on_restarted_node_revives_no_member() {
     cluster.end().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn thief_with_the_encryption_key_is_served_only_if_it_is_a_current_member() {
     let cluster = Cluster::start(2, &[1]).await;
     let (node, generation) = (cluster.nodes[1].id().clone(), cluster.nodes[1].generation());
@@ -207,7 +207,7 @@ async fn thief_with_the_encryption_key_is_served_only_if_it_is_a_current_member(
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
     let cluster = Cluster::start(0, &[]).await;
     let in_the_clear = b"\0\0\0\x05mw\x06\0\0".to_vec();
@@ -239,7 +239,7 @@ async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
     cluster.end().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
 async fn node_does_not_mistake_itself_for_a_duplicate_at_its_old_address() {
     let cluster = Cluster::start(0, &[]).await;

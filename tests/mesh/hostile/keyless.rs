@@ -19,7 +19,7 @@ fn of_another_mesh(cluster: &Cluster) -> Attacker {
     Attacker::new(cluster.target().clone(), mesh, Keyring::default())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn foreign_datagrams_are_counted_and_dropped() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
@@ -43,7 +43,7 @@ async fn foreign_datagrams_are_counted_and_dropped() {
 }
 
 /// Decoding a datagram of this mesh takes time, so each source address is rate limited.
-#[actix::test]
+#[test_macros::actix]
 async fn flood_from_one_address_is_rate_limited_before_it_is_decoded() {
     let cluster = Cluster::start(1, &[]).await;
     let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
@@ -70,7 +70,7 @@ async fn flood_from_one_address_is_rate_limited_before_it_is_decoded() {
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_frames_close_only_the_connection_that_carried_them() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
@@ -101,7 +101,7 @@ async fn invalid_frames_close_only_the_connection_that_carried_them() {
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flood_of_invalid_datagrams_causes_no_false_deaths() {
     let cluster = Cluster::start(2, &[]).await;
     let socket = cluster.attacker(Keyring::default()).udp;

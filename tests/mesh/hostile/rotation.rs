@@ -12,7 +12,7 @@ use meshwork_test_support::sized;
 use meshwork_test_support::specimens::{key, keyring, steal_frames};
 use meshwork_test_support::wait::eventually;
 
-#[actix::test]
+#[test_macros::actix]
 async fn key_rollout_and_rotation_under_load_cause_no_suspicion_or_failed_steal() {
     let cluster = Cluster::start(sized(3, 8), &[]).await;
     let roll_out = Encryption::ALL.map(|phase| keyring(&[1]).with_encryption(phase));
@@ -45,7 +45,7 @@ async fn key_rollout_and_rotation_under_load_cause_no_suspicion_or_failed_steal(
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_can_rejoin_with_the_new_key_after_missing_a_key_rotation() {
     let mut cluster = Cluster::start(3, &[1]).await;
     cluster.nodes.pop().unwrap().shutdown(Duration::ZERO).await;
@@ -63,7 +63,7 @@ async fn node_can_rejoin_with_the_new_key_after_missing_a_key_rotation() {
     cluster.end().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn removed_encryption_key_is_rejected_even_on_an_open_connection() {
     let cluster = Cluster::start(1, &[2, 1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -80,7 +80,7 @@ async fn removed_encryption_key_is_rejected_even_on_an_open_connection() {
     cluster.end_unharmed().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn non_loopback_address_requires_mandatory_encryption() {
     let cluster = Cluster::start(0, &[]).await;
     for phase in [Encryption::Accept, Encryption::Send] {

@@ -86,14 +86,14 @@ fn died(reason: StopReason) -> String {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_stops_and_its_jobs_move_if_a_handler_stops_its_arbiter() {
     let jobs = [Act::Wait, Act::StopArbiter];
     let reason = assert_stops_and_jobs_move(&jobs, Placement::default(), || {}).await;
     assert_eq!(died(reason), "TenantShard");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_whose_arbiter_stops_names_the_dead_actor_in_its_stop_reason() {
     type AssignArbiter = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
     let work = [
@@ -122,7 +122,7 @@ async fn node_whose_arbiter_stops_names_the_dead_actor_in_its_stop_reason() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_blocking_past_stall_limit_stops_node() {
     let folder = folder_in_memory();
     let one = of("one", folder.path()).stall_limit(Duration::from_secs(2));
@@ -138,7 +138,7 @@ async fn handler_blocking_past_stall_limit_stops_node() {
     shut_down(&two).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn poison_job_is_dead_after_three_node_crashes() {
     #[derive(Serialize, Deserialize)]
     struct Poison;
@@ -169,7 +169,7 @@ async fn poison_job_is_dead_after_three_node_crashes() {
     shut_down(&front).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_interrupted_by_a_poison_job_rerun_only_once() {
     #[derive(Serialize, Deserialize)]
     struct Neighbour {

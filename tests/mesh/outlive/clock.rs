@@ -55,7 +55,7 @@ async fn start(folder: &Path, shift: &Shift) -> Mesh {
     node("one", folder).store(store).job(late).start().await.unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn delay_is_unaffected_by_wall_clock_changes() {
     for step_ms in [-HOUR_MS, HOUR_MS] {
         let folder = tempfile::tempdir().unwrap();
@@ -77,7 +77,7 @@ async fn delay_is_unaffected_by_wall_clock_changes() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn run_at_follows_wall_clock_changes() {
     let folder = tempfile::tempdir().unwrap();
     let shift = Shift::default();

@@ -27,7 +27,7 @@ async fn assert_closed_mesh(nodes: &[Mesh]) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn seed_on_another_copy_is_reported_and_not_joined() {
     let original = folder_in_memory();
     let a = node("a", original.path()).start().await.unwrap();
@@ -48,7 +48,7 @@ async fn seed_on_another_copy_is_reported_and_not_joined() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn nodes_on_a_copy_discover_only_each_other() {
     let (original, keyed) =
         (folder_in_memory(), |id, folder: &Path| node(id, folder).keys([key(1)]));

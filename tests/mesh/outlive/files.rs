@@ -77,7 +77,7 @@ async fn stops_in(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_rejects_jobs_and_stops_if_database_is_removed() {
     let deleted = stops_after(|folder| fs::remove_file(folder.join("jobs.db")).unwrap()).await;
     assert!(deleted.contains("jobs.db was removed or moved"), "{deleted}");
@@ -115,7 +115,7 @@ fn write_over(path: &Path, bytes: &[u8]) {
     cp(&source, path);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_rejects_jobs_and_stops_if_database_is_overwritten() {
     let over = "was overwritten while it was in use";
     let emptied = stops_after(|folder| write_over(&folder.join("jobs.db"), b"")).await;
@@ -136,7 +136,7 @@ async fn node_rejects_jobs_and_stops_if_database_is_overwritten() {
     assert!(reason.contains(over), "{reason}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_rejects_jobs_and_stops_if_backup_is_restored() {
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
@@ -159,7 +159,7 @@ async fn node_rejects_jobs_and_stops_if_backup_is_restored() {
 }
 
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn node_rejects_jobs_and_stops_if_file_system_is_unmounted() {
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
@@ -175,7 +175,7 @@ async fn node_rejects_jobs_and_stops_if_file_system_is_unmounted() {
     assert!(reason.contains("jobs.db was removed or moved"), "{reason}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_on_recreated_database_cannot_join_old_mesh() {
     let folder = tempfile::tempdir().unwrap();
     let one = node("one", folder.path()).job(work).start().await.unwrap();
@@ -196,7 +196,7 @@ async fn node_on_recreated_database_cannot_join_old_mesh() {
     assert!(matches!(within(one.stopped()).await, StopReason::StoreGone { .. }));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_database_file_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let fresh = node("one", folder.path()).start().await.unwrap();

@@ -22,7 +22,7 @@ async fn refused(builder: MeshBuilder) -> String {
     within(builder.start()).await.unwrap_err().to_string()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn join_error_names_the_setting_that_differs_from_the_mesh() {
     let [a, b] = folders();
     let one = of("one", a.path()).start().await.unwrap();
@@ -45,7 +45,7 @@ async fn join_error_names_the_setting_that_differs_from_the_mesh() {
     shut_down(&one).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn same_node_id_in_two_meshes_does_not_conflict() {
     let [a, b] = folders();
     // Both meshes have the default name and a node called "x".
@@ -70,7 +70,7 @@ async fn same_node_id_in_two_meshes_does_not_conflict() {
 
 /// Another service has taken a killed node's address. It accepts connections, but never responds.
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn unresponsive_old_address_does_not_delay_startup() {
     use std::net::TcpListener;
 
@@ -94,7 +94,7 @@ async fn unresponsive_old_address_does_not_delay_startup() {
 
 /// Simulates containers, where a node cannot check whether a lease's process has exited.
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn nodes_restarting_with_swapped_addresses_do_not_wait_for_each_other() {
     use meshwork_test_support::ports;
     use meshwork_test_support::wait::{eventually, within_ticks};
@@ -127,7 +127,7 @@ async fn nodes_restarting_with_swapped_addresses_do_not_wait_for_each_other() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancelled_start_leaves_no_node_running() {
     use std::time::Duration;
 
@@ -146,7 +146,7 @@ async fn cancelled_start_leaves_no_node_running() {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_with_different_lease_term_cannot_join() {
     use std::time::Duration;
 

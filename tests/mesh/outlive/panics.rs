@@ -124,7 +124,7 @@ async fn extracting(_: Extracting, _: Extractor) -> Result<(), JobError> {
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn panic_anywhere_in_attempt_fails_it_and_frees_slot() {
     let folder = tempfile::tempdir().unwrap();
     let short = JobOptions::new().max_attempts(1).timeout(Duration::from_millis(200));
@@ -168,7 +168,7 @@ async fn panic_anywhere_in_attempt_fails_it_and_frees_slot() {
 }
 
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn worker_reports_and_survives_a_panic_anywhere_in_a_pass_closure() {
     use meshwork::passes::{Pass, PassRegistry, Passes};
 
@@ -206,7 +206,7 @@ async fn worker_reports_and_survives_a_panic_anywhere_in_a_pass_closure() {
     within(passes.shutdown(Duration::from_secs(5))).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_finishes_all_jobs_and_drains_after_many_panics() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("one", folder.path()).slots(4).job(panic_at).start().await.unwrap();

@@ -35,7 +35,7 @@ async fn register(t: &Subject, id: &str, gossip: Option<std::net::SocketAddr>) -
     Owner { node: id.parse().unwrap(), generation }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_id_can_be_taken_over_only_if_its_lease_is_no_longer_renewed() {
     let t = Subject::sqlite();
     // Cover the case of equal addresses too, because identical replicas on different machines have
@@ -60,7 +60,7 @@ async fn node_id_can_be_taken_over_only_if_its_lease_is_no_longer_renewed() {
     shut_down(&successor).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn overview_and_doctor_report_a_keyless_replica_as_unlinked() {
     let t = Subject::sqlite();
     let a = replica(&t).id("a").keys([key(1)]).start().await.unwrap();
@@ -89,7 +89,7 @@ async fn overview_and_doctor_report_a_keyless_replica_as_unlinked() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replica_with_a_shorter_lease_term_does_not_reap_a_live_replica() {
     let t = Subject::sqlite();
     let long = replica(&t).lease_term(Duration::from_secs(3_600)).start().await.unwrap();
@@ -106,7 +106,7 @@ async fn replica_with_a_shorter_lease_term_does_not_reap_a_live_replica() {
     shut_down(&long).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn serve_returns_an_error_if_its_node_is_replaced() {
     let t = Subject::sqlite();
     let mesh = replica(&t).start().await.unwrap();
@@ -135,7 +135,7 @@ async fn chain(Chain(left): Chain, cx: JobContext) -> Result<(), JobError> {
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_is_idle_when_only_scheduled_and_paused_jobs_remain() {
     let mesh = Mesh::on(Store::memory()).job(chain).start().await.unwrap();
     let one = || Enqueue::new(&Chain(0));

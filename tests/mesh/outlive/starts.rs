@@ -81,7 +81,7 @@ async fn attempts(mesh: &Mesh, tickets: &[Ticket<Gated>]) -> (Vec<u32>, Vec<u32>
     (of(true), of(false))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_starts_no_queued_job_and_consumes_no_attempt() {
     let folder = folder_in_memory();
     let first = gate();
@@ -106,7 +106,7 @@ async fn drain_starts_no_queued_job_and_consumes_no_attempt() {
     shut_down(&mesh).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn drain_releases_jobs_whose_start_was_recorded_before_they_had_a_slot() {
     let folder = folder_in_memory();
     let first = gate();
@@ -127,7 +127,7 @@ async fn drain_releases_jobs_whose_start_was_recorded_before_they_had_a_slot() {
     shut_down(&mesh).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_peer_takes_over_the_jobs_of_a_stopped_node_without_a_poll() {
     let (folder, first, second) = (folder_in_memory(), gate(), gate());
     let one = with(node("one", folder.path()), &first).start().await.unwrap();
@@ -140,7 +140,7 @@ async fn a_peer_takes_over_the_jobs_of_a_stopped_node_without_a_poll() {
     shut_down(&two).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn killing_a_node_uses_an_attempt_only_for_its_running_jobs() {
     play_child();
     let folder = folder_in_memory();
@@ -157,7 +157,7 @@ async fn killing_a_node_uses_an_attempt_only_for_its_running_jobs() {
     shut_down(&front).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_whose_node_is_killed_in_its_last_attempt_is_reported_as_interrupted() {
     play_child();
     let folder = folder_in_memory();
@@ -199,7 +199,7 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn killed_process_counts_as_crash_but_paused_one_does_not() {
     play_child();
     let folder = folder_in_memory();
@@ -244,7 +244,7 @@ async fn killed_process_counts_as_crash_but_paused_one_does_not() {
 
 /// The simulator also checks this while the backlog's jobs keep finishing, in
 /// `urgent_job_overtakes_a_backlog_whichever_node_accepts_it`.
-#[actix::test]
+#[test_macros::actix]
 async fn urgent_job_gets_the_next_free_slot_whichever_node_enqueued_it() {
     for is_local in [true, false] {
         let (folder, gate) = (folder_in_memory(), gate());
@@ -272,7 +272,7 @@ async fn urgent_job_gets_the_next_free_slot_whichever_node_enqueued_it() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_with_a_short_delay_starts_without_waiting_for_a_poll() {
     let folder = folder_in_memory();
     let gate = gate();

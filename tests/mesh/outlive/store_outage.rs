@@ -34,7 +34,7 @@ async fn counted(
     Ok(cx.attempt())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     const SLOTS: usize = 4;
     const JOBS: u32 = 60;
@@ -89,7 +89,7 @@ impl Job for Large {
     type Output = ();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stalled_store_rejects_enqueues_once_too_many_are_waiting() {
     const CALLERS: usize = 100;
     // The number of enqueues that can wait for the store, with 64 MiB of arguments in total.

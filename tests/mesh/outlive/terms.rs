@@ -23,7 +23,7 @@ async fn another(folder: &Path) -> Mesh {
     two.poll_interval(Duration::from_millis(50)).start().await.unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn serial_key_order_survives_node_kill() {
     play_child();
     let folder = folder_in_memory();
@@ -38,7 +38,7 @@ async fn serial_key_order_survives_node_kill() {
     shut_down(&front).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_cancelled_while_node_is_unresponsive_is_not_restarted() {
     play_child();
     let folder = folder_in_memory();
@@ -55,7 +55,7 @@ async fn job_cancelled_while_node_is_unresponsive_is_not_restarted() {
     shut_down(&front).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn callback_waits_for_jobs_requeued_after_node_kill() {
     play_child();
     let folder = folder_in_memory();
@@ -73,7 +73,7 @@ async fn callback_waits_for_jobs_requeued_after_node_kill() {
     shut_down(&front).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unique_key_stays_taken_after_node_kill() {
     play_child();
     let folder = folder_in_memory();

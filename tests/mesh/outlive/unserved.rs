@@ -42,7 +42,7 @@ async fn unserved(mesh: &Mesh) -> Vec<(String, u64)> {
     unserved.into_iter().map(|it| (it.handler.to_string(), it.waiting)).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unserved_jobs_block_no_others_and_run_once_a_node_with_their_handler_joins() {
     // Use more jobs than fit in the deque.
     let count = meshwork_test_support::sized(200, 1_000);
@@ -79,7 +79,7 @@ async fn unserved_jobs_block_no_others_and_run_once_a_node_with_their_handler_jo
     shut_down(&one).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_takes_only_jobs_it_has_handlers_for() {
     let folder = tempfile::tempdir().unwrap();
     let front = node("front", folder.path()).slots(0).job(work).job_elsewhere::<Short>();
@@ -107,7 +107,7 @@ fn new(builder: MeshBuilder) -> MeshBuilder {
     builder.job(b).job(c)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rolling_deployment_under_load_runs_every_job_without_waiting_for_a_poll() {
     let folder = tempfile::tempdir().unwrap();
     let id = |n: usize| format!("n{n}");

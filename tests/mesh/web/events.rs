@@ -9,7 +9,7 @@ use tokio::time::timeout;
 /// Twice the combined capacity of the socket buffers and the server's write buffer.
 const OVERFLOW_BYTES: u64 = 256 << 10;
 
-#[actix::test]
+#[test_macros::actix]
 async fn stalled_reader_gets_the_number_of_missed_events_instead_of_a_backlog() {
     let page = synthetic_mesh::serve().await;
     let socket = TcpSocket::new_v4().unwrap();

@@ -15,7 +15,7 @@ async fn await_response(page: &Serving, path: &str, status: u16, words: &str) {
         .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
     let [work, tenant, other, store] = [(); 4].map(|()| Arbiter::new().handle());
     let placement = Placement::default()
@@ -40,7 +40,7 @@ async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
 
 /// A Kubernetes service might not list its single replica until that node has started. A TCP relay
 /// simulates the service.
-#[actix::test]
+#[test_macros::actix]
 async fn node_is_ready_if_it_is_its_own_only_seed() {
     let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seed = service.local_addr().unwrap().to_string();
@@ -62,7 +62,7 @@ async fn node_is_ready_if_it_is_its_own_only_seed() {
     assert_eq!(mesh.joining(), meshwork::Joining::default());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_node_is_ready_from_its_start_until_it_drains() {
     static RELEASE: Notify = Notify::const_new();
     let hold = async |_: Script| {

@@ -11,7 +11,7 @@ const NODE: &str = "node --id a --bind 127.0.0.1:0 --http 127.0.0.1:0";
 const SAME: &str = "Sec-Fetch-Site: same-origin";
 const JOB: &str = "/api/jobs/01890000-0000-7000-8000-000000000000";
 
-#[actix::test]
+#[test_macros::actix]
 async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
     let folder = tempfile::tempdir().unwrap();
     let node = Running::start(folder.path(), &format!("{NODE} --http-host mesh.example")).await;
@@ -65,7 +65,7 @@ async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
     node.interrupt().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn configured_token_is_required_and_guesses_are_rate_limited() {
     let folder = tempfile::tempdir().unwrap();
     for (flags, words) in [
@@ -111,7 +111,7 @@ async fn configured_token_is_required_and_guesses_are_rate_limited() {
     eventually("the token holds again", async || with(&token).await == 200).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn server_stall_does_not_time_out_clients() {
     let folder = tempfile::tempdir().unwrap();
     let node = Running::start(folder.path(), NODE).await;
@@ -127,7 +127,7 @@ async fn server_stall_does_not_time_out_clients() {
 }
 
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-#[actix::test]
+#[test_macros::actix]
 async fn idle_connections_and_stalled_readers_leak_no_resources() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();

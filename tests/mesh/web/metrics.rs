@@ -58,7 +58,7 @@ fn only_busy_web_tenants_get_labels_and_relabelling_leaves_the_catch_all_series_
     assert!(!scrape().contains(r#"tenant="999""#));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn metrics_are_bounded_and_cover_all_alerts_and_dashboards() {
     let (_mesh, page, text) = metrics::scrape().await;
     assert_eq!(text.matches("\nmeshwork_tenant_enqueued_total{").count(), 65);
@@ -93,7 +93,7 @@ fn value(text: &str, series: &str) -> f64 {
     value.unwrap_or_else(|| panic!("{series} is missing from {text}")).parse().unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_metric_that_an_alert_uses_is_exported_before_the_first_job() {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
     // Wait for the first census here. A scrape would wait for it too, but that wait can time out on
@@ -116,7 +116,7 @@ async fn every_metric_that_an_alert_uses_is_exported_before_the_first_job() {
     assert_eq!(value(&text, r#"handler_failed_total{node="a",handler="<script>"}"#), 0.0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn scheduling_delay_is_exported_by_actor_and_tenant() {
     let (_mesh, page, mut text) = metrics::scrape().await;
     eventually("the shards have reported", async || {
@@ -138,7 +138,7 @@ async fn scheduling_delay_is_exported_by_actor_and_tenant() {
 }
 
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn passes_are_counted() {
     use meshwork::passes::{Pass, PassRegistry, Passes, Submit};
 
@@ -163,7 +163,7 @@ async fn passes_are_counted() {
     mesh.shutdown(mesh.drain_limit()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_quantile_alert_threshold_is_a_bucket_bound() {
     let (_mesh, _page, text) = metrics::scrape().await;
     let rules = include_str!("../../../deploy/prometheus/alerts.yml").lines();

@@ -36,7 +36,7 @@ async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn each_route_admits_only_its_permitted_roles() {
     let shop = Shop::start(None, |it| it.read_token(READ_TOKEN).unwrap().or_login(login)).await;
     let browser = shop.anonymous.with(SAME_ORIGIN);
@@ -80,7 +80,7 @@ async fn each_route_admits_only_its_permitted_roles() {
     assert!(refused.status == 401 && !refused.head.contains("www-authenticate"), "{refused:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn write_request_requires_a_token_if_the_origin_header_is_missing() {
     let shop = Shop::start(None, |access| access.or_login(login)).await;
     let ada = shop.anonymous.with("Cookie: account=ada");
@@ -100,7 +100,7 @@ async fn write_request_requires_a_token_if_the_origin_header_is_missing() {
     assert_eq!(shop.api.released("POST /api/replay").await.status, 403);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn access_control_rejects_anonymous_clients_and_weak_read_tokens() {
     let shop = Shop::start(None, |_| Access::login(login)).await;
     shop.anonymous.expect(401, "GET /overview", "").await;

@@ -96,7 +96,7 @@ impl Bank {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unreadable_actor_state_is_reported_without_its_data_and_can_be_repaired() {
     for database in [None, Some("unreadable_actors")] {
         let bank = Bank::open(database).await;
@@ -139,7 +139,7 @@ async fn unreadable_actor_state_is_reported_without_its_data_and_can_be_repaired
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn http_api_paginates_actors_and_rejects_invalid_changes() {
     let bank = Bank::open(Some("listed_actors")).await;
     let api = &bank.shop.api;
@@ -176,7 +176,7 @@ async fn http_api_paginates_actors_and_rejects_invalid_changes() {
     assert_eq!(bank.add("a").await, 1.0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn commands_list_replace_and_delete_actors() {
     let bank = Bank::open(None).await;
     bank.cli(0, "meshwork actors", "no actor matches");
@@ -214,7 +214,7 @@ async fn commands_list_replace_and_delete_actors() {
     assert_eq!(bank.add("a").await, 1.0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn turn_runs_again_if_the_actor_state_is_replaced_while_it_runs() {
     let (bank, tenant) = (Bank::open(None).await, &Tenant::default_tenant());
     let (mesh, client) = (&bank.shop.mesh, &bank.client);
@@ -246,7 +246,7 @@ async fn turn_runs_again_if_the_actor_state_is_replaced_while_it_runs() {
     assert_eq!(listed.await.unwrap().unwrap().actors, []);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_front_end_resumes_a_halted_singleton() {
     let bank = Bank::open(None).await;
     let api = &bank.shop.api;

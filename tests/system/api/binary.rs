@@ -31,7 +31,7 @@ fn audit_lines(folder: &Path) -> Vec<String> {
     log.lines().filter(|line| line.contains("meshwork::audit")).map(Into::into).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_once() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
@@ -84,7 +84,7 @@ async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_onc
     assert!(text(&entries[2]["peer"]).starts_with("127.0.0.1:"));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn local_client_is_a_viewer_and_cannot_forge_log_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), &format!("{NODE} --http-redact-all")).await;
@@ -100,7 +100,7 @@ async fn local_client_is_a_viewer_and_cannot_forge_log_lines() {
     assert!(lines.len() == 1 && lines[0].contains(r"a\nmeshwork::audit\u{1b}[2J"), "{lines:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn long_polls_and_slow_uploads_do_not_block_health_probes_or_dashboard_reads() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
@@ -139,7 +139,7 @@ async fn long_polls_and_slow_uploads_do_not_block_health_probes_or_dashboard_rea
     node.interrupt().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn demo_rejects_api_changes_that_would_break_the_check_of_its_results() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "text\n").unwrap();
@@ -159,7 +159,7 @@ async fn demo_rejects_api_changes_that_would_break_the_check_of_its_results() {
     demo.interrupt().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn audit_log_records_a_bulk_action_but_not_the_data_of_a_malformed_job() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
@@ -173,7 +173,7 @@ async fn audit_log_records_a_bulk_action_but_not_the_data_of_a_malformed_job() {
     assert!(lines[1].contains(r#"action: \"delete\", ids: [\"0189"#), "{lines:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn audit_log_records_actor_changes_without_the_state() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
@@ -187,7 +187,7 @@ async fn audit_log_records_actor_changes_without_the_state() {
     assert!(lines[0].contains("version: 0, format: 3"), "{lines:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stalled_requests_do_not_block_health_probes() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
@@ -204,7 +204,7 @@ async fn stalled_requests_do_not_block_health_probes() {
     node.interrupt().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn interrupted_demo_does_not_exit_until_its_paused_queue_is_resumed() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "text\n").unwrap();
@@ -225,7 +225,7 @@ async fn interrupted_demo_does_not_exit_until_its_paused_queue_is_resumed() {
     assert!(said.contains("a paused queue or a limit holds jobs back"), "{said}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn disconnected_clients_stop_counting_against_the_waiter_limit() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;

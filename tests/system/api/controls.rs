@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::client::{Api, column, text};
 use super::shop::Shop;
 
-#[actix::test]
+#[test_macros::actix]
 async fn api_controls_queues_limits_and_schedules_and_drains_a_node() {
     let shop = Shop::open().await;
     queues_limits_and_schedules(&shop.api).await;

@@ -114,7 +114,7 @@ async fn check(dir: ShellDir, db: &str, store: Store, execute: impl Fn(SendSigna
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_front_end_delivers_signals_on_sqlite() {
     let dir = ShellDir::new();
     let path = dir.0.path().join("jobs.db");
@@ -128,7 +128,7 @@ async fn every_front_end_delivers_signals_on_sqlite() {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_front_end_delivers_signals_on_postgres() {
     SERVER.create("flows", None);
     let url = SERVER.url("flows");

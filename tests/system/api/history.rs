@@ -120,21 +120,21 @@ async fn check(dir: ShellDir, db: &str, store: impl Fn() -> Store) {
     assert_eq!(b.api.expect(400, "GET /history?period=year", "").await["field"], "period");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn attempt_history_outlives_jobs_and_nodes_on_sqlite() {
     let dir = ShellDir::new();
     let path = dir.0.path().join("jobs.db");
     check(dir, "jobs.db", || Store::sqlite(&path)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn attempt_history_outlives_jobs_and_nodes_on_postgres() {
     SERVER.create("history", None);
     let url = SERVER.url("history");
     check(ShellDir::new(), &url, || Store::postgres(&url).unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn attempts_interrupted_by_node_loss_are_charted_as_failures() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

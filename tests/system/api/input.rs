@@ -5,7 +5,7 @@ use serde_json::json;
 use super::client::NO_JOB;
 use super::shop::Shop;
 
-#[actix::test]
+#[test_macros::actix]
 async fn error_names_the_invalid_query_parameter() {
     let shop = Shop::open().await;
     for (request, field) in [
@@ -35,7 +35,7 @@ async fn error_names_the_invalid_query_parameter() {
     assert!(refused.status == 405 && refused.head.contains("allow: get, post"), "{refused:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn error_names_the_invalid_body_field() {
     let shop = Shop::open().await;
     let many = json!(vec![NO_JOB; 1_001]);
@@ -89,7 +89,7 @@ async fn error_names_the_invalid_body_field() {
     assert_eq!(shop.api.ok("GET /limits").await["limits"], json!([]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn oversized_request_bodies_are_rejected() {
     let shop = Shop::open().await;
     let job = |bytes: usize| json!({ "handler": "later", "arguments": "x".repeat(bytes - 2) });
@@ -100,7 +100,7 @@ async fn oversized_request_bodies_are_rejected() {
     shop.api.expect(413, "POST /jobs/bulk", &" ".repeat(65 << 10)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn status_filter_accepts_comma_separated_and_repeated_values() {
     let shop = Shop::open().await;
     shop.api.enqueue(json!({ "handler": "later" })).await;

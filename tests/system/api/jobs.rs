@@ -8,7 +8,7 @@ use super::client::{Api, NO_JOB, column, text};
 use super::controls::queues_limits_and_schedules;
 use super::shop::Shop;
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_are_enqueued_found_and_changed_on_sqlite() {
     let shop = Shop::open().await;
     enqueue_and_await(&shop.api).await;
@@ -16,7 +16,7 @@ async fn jobs_are_enqueued_found_and_changed_on_sqlite() {
     change_single_jobs(&shop.api).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_are_enqueued_found_and_changed_on_postgres() {
     let server = Server::start(false);
     let shop = Shop::start(Some(Store::postgres(&server.url("postgres")).unwrap()), |it| it).await;
@@ -135,7 +135,7 @@ async fn change_single_jobs(api: &Api) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn closing_the_dashboard_completes_waiting_requests() {
     let shop = Shop::open().await;
     let close = async {

@@ -369,13 +369,13 @@ async fn check(store: Store) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn no_route_or_search_reveals_redacted_data_on_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     check(Store::sqlite(folder.path().join("jobs.db"))).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn no_route_or_search_reveals_redacted_data_on_postgres() {
     SERVER.create("markers", None);
     check(Store::postgres(&SERVER.url("markers")).unwrap()).await;

@@ -353,7 +353,7 @@ impl Site {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_option_round_trips_on_sqlite() {
     let dir = ShellDir::new();
     let path = dir.0.path().join("jobs.db");
@@ -361,7 +361,7 @@ async fn every_option_round_trips_on_sqlite() {
     Site::check(dir, path.display().to_string(), database, &COMMON_FRONT_ENDS).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_option_round_trips_on_postgres() {
     SERVER.create("options", None);
     let ways = [&COMMON_FRONT_ENDS[..], &[FrontEnd::SqlParameters]].concat();
@@ -369,7 +369,7 @@ async fn every_option_round_trips_on_postgres() {
         .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_with_unreadable_options_stays_in_the_listing() {
     let dir = ShellDir::new();
     let database = "unreadable_options";

@@ -56,7 +56,7 @@ fn parts(job: &Value) -> [&Value; 3] {
     [&job["arguments"], &job["result"], &job["steps"][0]["result"]]
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn redacted_fields_are_hidden_at_any_nesting_depth() {
     let job = nothing_leaks(|access| access.redact_fields(["Password"])).await;
     let expected = json!({ "a": [{ "PassWord": "[redacted]" }], "z": "" });
@@ -64,12 +64,12 @@ async fn redacted_fields_are_hidden_at_any_nesting_depth() {
     assert_eq!(job["arguments_preview"], expected.to_string());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn redact_all_hides_arguments_results_and_steps() {
     assert_eq!(parts(&nothing_leaks(Access::redact_all).await), ["[redacted]"; 3]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn redaction_closure_is_told_the_handler_and_which_part_of_the_job_it_redacts() {
     let rule = |handler: &str, part: JobPart, value: &mut Value| {
         if handler == "echo" {
@@ -80,7 +80,7 @@ async fn redaction_closure_is_told_the_handler_and_which_part_of_the_job_it_reda
     assert_eq!(parts(&job), ["Arguments", "Result", "Step"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn value_quoted_in_decoding_error_is_hidden_and_not_searchable() {
     const HIDDEN: &str = "failed to decode the arguments: [redacted]";
     let server = Server::start(false);

@@ -136,19 +136,19 @@ async fn check(dir: &ShellDir, db: &str) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flows_are_resumed_and_rewound_on_sqlite() {
     let dir = ShellDir::new();
     check(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flows_are_resumed_and_rewound_on_postgres() {
     SERVER.create("repairs", None);
     check(&ShellDir::new(), &SERVER.url("repairs")).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actions_on_a_deduplicated_inbox_job_apply_to_the_original_job() {
     let dir = ShellDir::new();
     let mesh = super::flows::node().store(Store::sqlite(dir.0.path().join("meshwork.db")));
@@ -169,7 +169,7 @@ async fn actions_on_a_deduplicated_inbox_job_apply_to_the_original_job() {
     assert_eq!(api.ok(&detail).await["run"], 2);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retrying_dependants_returns_a_conflict_if_their_prerequisite_is_dead() {
     let Shop { api, .. } = &Shop::open().await;
     let first = api.enqueue(json!({ "handler": "echo", "arguments": { "error": "no" } })).await;

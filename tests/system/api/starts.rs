@@ -85,13 +85,13 @@ async fn check(dir: &ShellDir, db: &str) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signals_for_one_unique_key_start_only_one_flow_on_sqlite() {
     let dir = ShellDir::new();
     check(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signals_for_one_unique_key_start_only_one_flow_on_postgres() {
     SERVER.create("starts", None);
     check(&ShellDir::new(), &SERVER.url("starts")).await;

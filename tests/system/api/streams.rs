@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 use super::client::text;
 use super::shop::{Echo, Shop};
 
-#[actix::test]
+#[test_macros::actix]
 async fn event_streams_and_waiting_enqueue_requests_have_separate_limits() {
     let shop = Shop::open().await;
     let (api, later) = (&shop.api, json!({ "handler": "echo", "delay": "1d" }));
@@ -36,7 +36,7 @@ async fn event_streams_and_waiting_enqueue_requests_have_separate_limits() {
     assert_eq!(api.whole("GET /jobs/count").await["count"], 2 + 64);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn reconnecting_after_the_outcome_ends_the_event_stream() {
     let shop = Shop::open().await;
     for arguments in [json!(1), json!({ "error": "no" })] {
@@ -52,7 +52,7 @@ async fn reconnecting_after_the_outcome_ends_the_event_stream() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_client_that_reconnects_gets_the_rest_of_the_output() {
     let node = Mesh::builder("a").status_socket(None).job(async |Echo(value), cx: JobContext| {
         for _ in 0..3 {

@@ -52,7 +52,7 @@ async fn start(access: Access) -> (Dashboard, SocketAddr) {
     (dashboard, address)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn each_route_answers_each_role_as_it_does_in_actix_web() {
     let shop = Shop::start(None, Access::or_middleware).await;
     let nested = Api::new(nest(&shop.dashboard).await, "/admin/jobs");
@@ -79,14 +79,14 @@ async fn each_route_answers_each_role_as_it_does_in_actix_web() {
     assert_eq!(ada.ok("POST /schedules/new%2Fyear/pause").await["changed"], true);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn local_policy_admits_no_client_whose_address_is_unknown() {
     let (_dashboard, address) = start(Access::local()).await;
     Api::new(address, "/peers").ok("GET /session").await;
     Api::new(address, "/admin/jobs").expect(401, "GET /session", "").await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn panic_in_a_login_hook_fails_only_its_request() {
     let (_dashboard, address) = start(Access::login(|_| async { panic!("no session") })).await;
     let api = Api::new(address, "/admin/jobs");
@@ -94,7 +94,7 @@ async fn panic_in_a_login_hook_fails_only_its_request() {
     assert_eq!(api.released("GET /healthz").await.status, 200);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn streams_and_waits_end_when_the_client_leaves_or_the_dashboard_closes() {
     let (dashboard, address) = start(Access::token(TOKEN).unwrap()).await;
     let api = Api::new(address, "/admin/jobs").with_token(TOKEN);

@@ -243,7 +243,7 @@ async fn check_database(dir: &ShellDir, db: &str) {
     dir.assert_prints(0, &format!("meshwork jobs {flags} --db '{db}'"), "the signal `line`");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn api_finds_flows_and_shows_their_traces_on_the_memory_store() {
     let shop = serve(Store::memory()).await;
     check_trace(&shop.api).await;
@@ -251,13 +251,13 @@ async fn api_finds_flows_and_shows_their_traces_on_the_memory_store() {
     check_stops(&shop.api).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn api_finds_flows_and_shows_their_traces_on_sqlite() {
     let dir = ShellDir::new();
     check_database(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn api_finds_flows_and_shows_their_traces_on_postgres() {
     SERVER.create("traces", None);
     check_database(&ShellDir::new(), &SERVER.url("traces")).await;

@@ -110,26 +110,26 @@ async fn check_database(db: &str) {
     FrontEnd::Cli(db).check("the command line", &worker).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_actions_wake_an_idle_node_on_the_memory_store() {
     let worker = start_worker(Store::memory()).await;
     FrontEnd::Mesh(&worker).check("the worker", &worker).await;
     FrontEnd::Http(&Shop::serve(worker.clone(), |access| access)).check("HTTP", &worker).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_actions_wake_an_idle_node_on_a_shared_store() {
     let t = Subject::memory();
     check_nodes(Store::shared(t.store.clone())).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_actions_wake_an_idle_node_on_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     check_database(folder.path().join("jobs.db").to_str().unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_actions_wake_an_idle_node_on_postgres() {
     SERVER.create("wakes", None);
     check_database(&SERVER.url("wakes")).await;

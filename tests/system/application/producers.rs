@@ -146,7 +146,7 @@ async fn assert_inherited(seen: &Seen, ways: usize) {
     assert!(seen.values().all(|it| *it == ("post".into(), 9)), "{seen:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_get_handler_defaults_if_the_enqueuing_node_has_the_handler() {
     for db in Database::both().await {
         let seen = Seen::default();
@@ -158,7 +158,7 @@ async fn jobs_get_handler_defaults_if_the_enqueuing_node_has_the_handler() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_get_handler_defaults_whether_enqueued_before_or_after_the_worker_starts() {
     for db in Database::both().await {
         let seen = Seen::default();
@@ -194,7 +194,7 @@ async fn is_reported_before_the_first_poll(way: Way, db: Database) -> bool {
     is_reported
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unserved_handler_is_reported_without_waiting_for_a_poll() {
     let mut cases = Vec::new();
     for way in STORED.into_iter().chain([Way::Schedule]) {
@@ -207,7 +207,7 @@ async fn unserved_handler_is_reported_without_waiting_for_a_poll() {
     assert_eq!(join_all(cases).await.into_iter().flatten().collect::<Vec<_>>(), []);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn starting_node_does_not_report_the_handlers_of_a_running_worker_as_unserved() {
     for db in Database::both().await {
         let worker = Mesh::on(db.store()).job(async |_: Mail| Ok(())).start().await.unwrap();

@@ -15,7 +15,7 @@ fn serve_with(mesh: &Mesh, access: Access) -> Serving {
     meshwork::web::serve(&Dashboard::new(mesh, access).unwrap(), listener).unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn viewer_gets_no_buttons_until_signing_in() {
     const CHANGING: &str =
         "all('#app :is(td button, td input, .tools button):not(#filter *)').length";
@@ -49,7 +49,7 @@ async fn viewer_gets_no_buttons_until_signing_in() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_page_shows_redacted_arguments_to_a_read_only_user() {
     const READ_TOKEN: &str = "only-for-looking-at";
     let mesh = node("a").start().await.unwrap();
@@ -68,7 +68,7 @@ async fn job_page_shows_redacted_arguments_to_a_read_only_user() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn application_login_replaces_the_token_form() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
@@ -95,7 +95,7 @@ async fn application_login_replaces_the_token_form() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn page_works_inside_an_axum_router() {
     let mesh = node("a").start().await.unwrap();
     let dead = mesh.enqueue(failing("ada", "declined")).await.unwrap();

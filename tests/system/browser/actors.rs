@@ -45,7 +45,7 @@ impl actix::Actor for Feed {
     type Context = actix::Context<Self>;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn an_unreadable_actor_is_found_and_repaired() {
     const KEY: &str = "vip/<b>?#%2F é";
     let mesh = node("a").actor::<Account, Deposit>().start().await.unwrap();
@@ -120,7 +120,7 @@ async fn an_unreadable_actor_is_found_and_repaired() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_halted_singleton_is_resumed_and_shows_its_restart() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));

@@ -17,7 +17,7 @@ async fn bid(tab: &Tab, bidder: &str, euros: u32) {
     tab.write("#euros", &euros.to_string()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn auction_pages_agree_after_the_actor_host_is_killed() {
     let mut tab = Tab::new().await;
     let mut auction = Process::spawn(

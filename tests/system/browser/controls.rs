@@ -6,7 +6,7 @@ use meshwork::{JobState, Limit, LimitTarget, Schedule};
 
 use super::shop::{charge, node, open, until_stored};
 
-#[actix::test]
+#[test_macros::actix]
 async fn limits_are_added_edited_and_removed() {
     let mesh = node("a").start().await.unwrap();
     let (tab, _page) = open(&mesh).await;
@@ -44,7 +44,7 @@ async fn limits_are_added_edited_and_removed() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schedules_are_triggered_paused_and_resumed() {
     let mesh = node("a").start().await.unwrap();
     let leap_days = Schedule::cron("0 0 29 2 *").unwrap();

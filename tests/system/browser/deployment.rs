@@ -51,7 +51,7 @@ async fn fits_every_screen(tab: &Tab, name: &str) {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn flows_that_a_bad_deployment_has_halted_are_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));

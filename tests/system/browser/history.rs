@@ -30,7 +30,7 @@ async fn record_a_spike(store: Store, at_ms: u64) {
     writer.flush(client.store(), unix_ms()).await.unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn history_view_sorts_handlers_and_links_a_failure_spike_to_the_failed_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));

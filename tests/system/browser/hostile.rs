@@ -24,7 +24,7 @@ async fn hostile(Hostile(text): Hostile, cx: JobContext) -> Result<(), JobError>
     Err(JobError::permanent(text))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn hostile_text_is_escaped_and_fits_the_screen() {
     let mesh = Mesh::builder(NAME).job(hostile).start().await.unwrap();
     let job = || {

@@ -28,7 +28,7 @@ async fn pair(folder: &tempfile::TempDir, second: &str) -> (Mesh, Mesh) {
     (first, second)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queue_that_was_left_paused_is_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
@@ -63,7 +63,7 @@ async fn queue_that_was_left_paused_is_found_and_resumed() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dead_jobs_of_one_customer_are_found_and_retried() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
@@ -95,7 +95,7 @@ async fn dead_jobs_of_one_customer_are_found_and_retried() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn failing_queue_alert_links_to_its_errors() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
@@ -107,7 +107,7 @@ async fn failing_queue_alert_links_to_its_errors() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_on_which_every_attempt_fails_is_found_and_drained() {
     let folder = tempfile::tempdir().unwrap();
     let (web, broken) = pair(&folder, "broken").await;
@@ -150,7 +150,7 @@ async fn node_on_which_every_attempt_fails_is_found_and_drained() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn figures_are_dimmed_while_the_store_is_down() {
     let server = meshwork_test_support::postgres::Server::start(false);
     let store = Store::postgres(&server.url("postgres")).unwrap();
@@ -197,7 +197,7 @@ async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
     writer.flush(&store, unix_ms()).await.unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn slowdown_is_traced_to_its_node_and_start_time() {
     let folder = tempfile::tempdir().unwrap();
     record_a_slowdown(&folder, (unix_ms() / 600_000 - 6) * 600_000).await;

@@ -5,7 +5,7 @@ use meshwork::{Enqueue, JobState};
 use super::shop::{LATER, charge, failing, node, open, until_stored};
 use crate::api::flows;
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_view_survives_a_reload_and_back_navigation() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue_all((0..60).map(|_| charge("ada").queue("q&a").run_after(LATER))).await.unwrap();
@@ -80,7 +80,7 @@ async fn job_view_survives_a_reload_and_back_navigation() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_page_shows_dependencies_and_run_now_unblocks_the_dependant() {
     let mesh = node("a").start().await.unwrap();
     let first = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
@@ -116,7 +116,7 @@ async fn job_page_shows_dependencies_and_run_now_unblocks_the_dependant() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn bulk_action_changes_only_the_jobs_that_its_confirmation_dialog_counted() {
     let mesh = node("a").start().await.unwrap();
     let later = |tenant| charge("ada").tenant(tenant).run_after(LATER);
@@ -161,7 +161,7 @@ const AS_IF_LARGE: &str = "((real) => window.fetch = async (url, options) => {
     return Response.json({ ...page, cut_short: page.next !== null });
 })(fetch)";
 
-#[actix::test]
+#[test_macros::actix]
 async fn partial_search_and_stopped_bulk_action_can_be_continued() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue_all((0..7).map(|_| charge("ada").run_after(LATER))).await.unwrap();
@@ -203,7 +203,7 @@ const AS_IF_UNCOUNTED: &str = "((real) => window.fetch = async (url, options) =>
     return Response.json({ ...part, next: part.start, cut_short: true });
 })(fetch)";
 
-#[actix::test]
+#[test_macros::actix]
 async fn unfinished_counts_are_shown_as_lower_bounds() {
     let mesh = node("a").start().await.unwrap();
     mesh.set_limit("partner", meshwork::Limit::new().concurrency(1)).await.unwrap();
@@ -222,7 +222,7 @@ async fn unfinished_counts_are_shown_as_lower_bounds() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_can_signal_a_waiting_job_and_see_the_resulting_actor_state() {
     let mesh = flows::node().start().await.unwrap();
     let job = mesh.enqueue(Enqueue::new(&flows::Relay(2))).await.unwrap();

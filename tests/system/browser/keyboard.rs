@@ -2,7 +2,7 @@
 
 use super::shop::{LATER, charge, node, open};
 
-#[actix::test]
+#[test_macros::actix]
 async fn focus_survives_refreshes_and_is_restored_after_dialogs() {
     const PAUSE: &str = "[aria-label='Pause queue mail']";
     let mesh = node("a").start().await.unwrap();
@@ -64,7 +64,7 @@ async fn focus_survives_refreshes_and_is_restored_after_dialogs() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn hidden_tab_sends_no_requests() {
     const RECORD: &str = "((real) => window.fetch = (url, options) =>
         (sent.push({ url, ...options }), real(url, options)))(fetch, window.sent = [])";

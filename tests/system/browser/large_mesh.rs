@@ -6,7 +6,7 @@ use meshwork_test_support::web::synthetic_mesh;
 
 use super::tab::Tab;
 
-#[actix::test]
+#[test_macros::actix]
 async fn large_mesh_is_animated_unless_reduced_motion_is_preferred() {
     const TIMES: &str = "(await import('./map.js')).frameTimes";
     let (tab, page) = (Tab::new().await, synthetic_mesh::serve().await);

@@ -8,7 +8,7 @@ use meshwork::web::{Access, Dashboard};
 use super::shop::node;
 use super::tab::Tab;
 
-#[actix::test]
+#[test_macros::actix]
 async fn page_reloads_once_for_a_missing_file_and_then_shows_an_error() {
     let mesh = node("a").start().await.unwrap();
     let dashboard = Dashboard::new(&mesh, Access::local()).unwrap();

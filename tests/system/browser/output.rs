@@ -35,7 +35,7 @@ async fn answer(
     cx.step("draft", draft()).await
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_output_is_shown_live_as_plain_text_and_replaced_when_its_step_reruns() {
     let (tokens, receiver) = mpsc::unbounded_channel::<String>();
     let mesh = node("a").data(Mutex::new(receiver)).job(answer).start().await.unwrap();

@@ -11,7 +11,7 @@ use meshwork_test_support::web::{Running, Script, TOKEN, ask, script};
 
 use super::tab::Tab;
 
-#[actix::test]
+#[test_macros::actix]
 async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("file"), "text").unwrap();
@@ -93,7 +93,7 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.close().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
     const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
     let tab = Tab::new().await;
@@ -181,7 +181,7 @@ async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
 }
 
 #[cfg(target_os = "linux")]
-#[actix::test]
+#[test_macros::actix]
 async fn dashboard_shows_a_running_pass() {
     use meshwork::passes::{Pass, PassRegistry, Passes};
 

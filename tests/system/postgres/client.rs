@@ -18,7 +18,7 @@ fn a_client_works_on_plain_tokio() {
     meshwork_test_support::client::check(&store);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_client_does_not_upgrade_the_schema() {
     let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
     migrate_to(&options, &MIGRATIONS[..1]).await.unwrap();
@@ -27,7 +27,7 @@ async fn a_client_does_not_upgrade_the_schema() {
     assert_eq!(migrate(&options).await.unwrap().from, 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn client_that_follows_many_idle_jobs_notices_when_sql_finishes_one() {
     let name = database(&SERVER);
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
@@ -91,7 +91,7 @@ async fn count(_: Count, cx: JobContext) -> Result<(String, usize), JobError> {
     Ok((cx.tenant().to_string(), succeeded))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn batch_enqueued_by_a_handler_commits_or_rolls_back_with_the_handler_transaction() {
     let url = format!("{}&schema=jobs", SERVER.url(&database(&SERVER)));
     let store = Store::postgres_with(PostgresOptions::new(&url).unwrap());

@@ -234,7 +234,7 @@ fn key_value_strings_env_variables_and_pgpass_work_as_in_libpq() {
     assert_eq!(site.server.ask("postgres", "SELECT count(*) > 0 FROM meshwork.nodes"), "t");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_password_file_and_the_callback_are_read_for_each_connection() {
     let Site { dir, server } = Site::new();
     let url = format!("postgres://scram:unused@127.0.0.1:{}/postgres", server.port());
@@ -263,7 +263,7 @@ fn at_ports(ports: &[u16], query: &str) -> PostgresOptions {
     PostgresOptions::new(&url).unwrap()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn target_session_attrs_selects_the_server() {
     let primary = Server::start(false);
     let standby = primary.standby();
@@ -294,7 +294,7 @@ async fn target_session_attrs_selects_the_server() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn hung_host_is_skipped_and_later_connections_try_it_last() {
     let server = Server::start(false);
     // The kernel completes the TCP handshake, and nothing ever answers.
@@ -330,7 +330,7 @@ async fn in_transaction(pool: &Transactions, sql: &str) -> String {
     answer
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pooled_connections_follow_switchovers_in_both_directions() {
     const PORT: &str = "SELECT current_setting('port')";
     let first = Server::start(false);
@@ -356,7 +356,7 @@ async fn pooled_connections_follow_switchovers_in_both_directions() {
     assert_eq!(in_transaction(&pool, "SELECT word FROM later").await, "replicated");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pooler_is_detected_and_errors_name_the_pooler_setting_to_change() {
     let (server, other) = (Server::start(false), Server::start(true));
     let ask = async |url: String| ServerFacts::ask(&PostgresOptions::new(&url).unwrap()).await;
@@ -382,7 +382,7 @@ async fn pooler_is_detected_and_errors_name_the_pooler_setting_to_change() {
     assert!(error.contains("pool_mode"), "{error}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn tls_connection_is_not_mistaken_for_a_pooled_connection() {
     let site = Site::with_tls();
     let url = format!("postgres://encrypted@127.0.0.1:{}/postgres", site.server.port());

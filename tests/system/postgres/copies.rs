@@ -79,7 +79,7 @@ fn contents(database: &str) -> String {
     SERVER.ask(database, &SERVER.ask(database, queries))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_way_of_copying_a_store_preserves_its_rows_and_sql_entry_points() {
     let source = released_database(&SERVER, 3);
     migrate(&options(&source, true)).await.unwrap();
@@ -111,7 +111,7 @@ async fn every_way_of_copying_a_store_preserves_its_rows_and_sql_entry_points() 
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
     let truncate =
         "DO $$ BEGIN EXECUTE (SELECT 'TRUNCATE ' || string_agg('meshwork.' || tablename, ', ')
@@ -146,7 +146,7 @@ async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migrate_refuses_to_repair_a_database_that_is_still_being_restored() {
     let copy = restore(&dump(&used().await, &["--section=pre-data"]));
     let error = migrate(&options(&copy, true)).await.unwrap_err();
@@ -154,7 +154,7 @@ async fn migrate_refuses_to_repair_a_database_that_is_still_being_restored() {
     assert_eq!(SERVER.ask(&copy, "SELECT count(*) FROM meshwork.store"), "0");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn repair_does_not_lower_a_sequence_that_an_operator_has_raised() {
     let copy = without_sequences(&used().await);
     SERVER.ask(&copy, "ALTER SEQUENCE meshwork.jobs_seq_seq RESTART WITH 5000");
@@ -162,7 +162,7 @@ async fn repair_does_not_lower_a_sequence_that_an_operator_has_raised() {
     assert_eq!(SERVER.ask(&copy, "SELECT nextval('meshwork.jobs_seq_seq')"), "5001");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_failed_repair_changes_nothing() {
     let copy = without_sequences(&used().await);
     // Make the repair fail midway: it reaches the nodes' sequence after it has changed the jobs'
@@ -176,7 +176,7 @@ async fn a_failed_repair_changes_nothing() {
     assert_eq!(state(), before);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_works_after_restoring_a_dump_that_omits_grants() {
     let copy = restore(&dump(&used().await, &["--no-acl"]));
     // No function may read a sequence with the caller's privileges: that needs SELECT, and the

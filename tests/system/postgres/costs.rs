@@ -63,7 +63,7 @@ const OTHERS: &str = "
     INSERT INTO meshwork.attempt_errors
         SELECT md5(n::text)::uuid, 1, 1, 1, 0, 'no' FROM generate_series(1, 20000) n";
 
-#[actix::test]
+#[test_macros::actix]
 async fn requests_read_only_their_own_rows_even_with_stale_plans() {
     // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
@@ -91,7 +91,7 @@ async fn requests_read_only_their_own_rows_even_with_stale_plans() {
 /// After a backlog has drained, the two indexes of queued jobs have many pages and few entries. The
 /// planner's cost estimates for them are then arbitrary, and stay so while the next backlog
 /// arrives.
-#[actix::test]
+#[test_macros::actix]
 async fn claims_do_not_scan_the_backlog_under_misleading_index_statistics() {
     for cheaper in ["due", "due_of"] {
         let t = Subject::postgres().await;
@@ -124,7 +124,7 @@ const LONG_AND_WIDE: &str = "
     INSERT INTO meshwork.mail (job, at_ms, source, id, child)
         SELECT job, 0, CASE n % 2 WHEN 0 THEN 'children 20' ELSE 'children c' || n END, n, md5(n::text)::uuid FROM earlier";
 
-#[actix::test]
+#[test_macros::actix]
 async fn rows_read_per_signal_wait_or_child_do_not_grow_with_the_size_of_the_flow() {
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
@@ -179,7 +179,7 @@ const OTHER_ACTORS: &str = "
 const ALL_READS: &str = "
     SELECT (sum(seq_tup_read) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint FROM pg_stat_user_tables";
 
-#[actix::test]
+#[test_macros::actix]
 async fn turns_read_only_their_own_rows_even_with_stale_plans() {
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
@@ -231,7 +231,7 @@ async fn take_every_turn(t: &Subject, n: u64) {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn each_actor_call_writes_three_rows() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -243,7 +243,7 @@ async fn each_actor_call_writes_three_rows() {
     assert_eq!(read_statistic(&t, written).await / 100, 30);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_does_not_repeatedly_scan_retained_actor_messages() {
     let t = Subject::postgres().await;
     let finished = "
@@ -258,7 +258,7 @@ async fn pruning_does_not_repeatedly_scan_retained_actor_messages() {
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.job_states"), "20000");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn requests_do_not_scan_the_rows_of_departed_nodes() {
     let t = Subject::postgres().await;
     let departed = "
@@ -356,7 +356,7 @@ async fn do_everything(t: &Subject, first: u64) {
     assert!(ask(store, old).await.unwrap() > 0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_without_options_stays_out_of_the_partial_indexes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -369,7 +369,7 @@ async fn job_without_options_stays_out_of_the_partial_indexes() {
 }
 
 /// Starting a job changes no indexed column, so the server can use a heap-only tuple (HOT) update.
-#[actix::test]
+#[test_macros::actix]
 async fn starting_a_job_writes_no_index_entry() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -384,7 +384,7 @@ async fn starting_a_job_writes_no_index_entry() {
 
 /// While an old snapshot is open, the dead index entries of claimed jobs remain in front of the due
 /// jobs. If every claim scanned from the start of the index, it would read 230 entries per job.
-#[actix::test]
+#[test_macros::actix]
 async fn claims_skip_dead_index_entries_kept_by_an_old_snapshot() {
     const JOBS: u64 = 40_000;
     let t = Subject::postgres().await;
@@ -413,7 +413,7 @@ async fn claims_skip_dead_index_entries_kept_by_an_old_snapshot() {
 
 /// An old snapshot also keeps dead entries in the indexes of scheduled, expiring and unsettled
 /// jobs. Polls of a mostly empty queue must skip those entries.
-#[actix::test]
+#[test_macros::actix]
 async fn polls_skip_dead_index_entries_kept_by_an_old_snapshot() {
     const JOBS: u64 = 20_000;
     const POLLS: u64 = 200;
@@ -448,7 +448,7 @@ async fn polls_skip_dead_index_entries_kept_by_an_old_snapshot() {
     assert!(scans < POLLS, "all entries were read {scans} times; without floors, 7 times per poll");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn skipping_dead_index_entries_does_not_hide_the_next_job_of_a_serial_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -482,7 +482,7 @@ async fn skipping_dead_index_entries_does_not_hide_the_next_job_of_a_serial_key(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn claim_does_not_probe_each_queue_separately() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -497,7 +497,7 @@ async fn claim_does_not_probe_each_queue_separately() {
     assert!(probes < 100, "{probes} index probes");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_requests_share_one_round_trip() {
     let database = database(&SERVER);
     let proxy = Proxy::start(SERVER.port()).await;
@@ -518,7 +518,7 @@ async fn concurrent_requests_share_one_round_trip() {
     assert_eq!(proxy.requests() - before, 1);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn empty_claim_takes_no_lock_and_writes_no_wal() {
     let server = Server::start(false);
     server.set(&[("autovacuum", "off")]);
@@ -538,7 +538,7 @@ async fn empty_claim_takes_no_lock_and_writes_no_wal() {
     assert_eq!(next_id(), before);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_uses_three_connections_and_opens_a_fourth_for_actor_turns() {
     let database = database(&SERVER);
     let store = open(&SERVER.url(&database)).await;
@@ -556,7 +556,7 @@ async fn node_uses_three_connections_and_opens_a_fourth_for_actor_turns() {
     assert_eq!(SERVER.ask("postgres", &open), "4");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_enqueues_batch_their_notifications_and_respect_node_affinity() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
@@ -595,7 +595,7 @@ async fn sql_enqueues_batch_their_notifications_and_respect_node_affinity() {
     panic!("every claim took a job of the other node");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rows_read_for_a_suspended_flow_grow_linearly_with_its_number_of_children() {
     let mut rows = Vec::new();
     for width in [25, 100] {

@@ -22,7 +22,7 @@ fn catalog(database: &str) -> BTreeSet<String> {
     SERVER.ask(database, include_str!("catalog.sql")).lines().map(Into::into).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn current_schema_equals_the_result_of_the_migrations() {
     let documented = database(&SERVER);
     apply(&documented, CURRENT).await;
@@ -41,7 +41,7 @@ async fn current_schema_equals_the_result_of_the_migrations() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn catalog_shows_each_kind_of_change_to_the_current_schema() {
     let database = database(&SERVER);
     apply(&database, CURRENT).await;

@@ -20,7 +20,7 @@ fn enqueue(n: u64) -> String {
     format!("SELECT meshwork.enqueue('digest', '{n}', id => '{}', {options});", id(n))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn debounce_keeps_the_last_committed_job_without_waiting_for_open_transactions() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -51,7 +51,7 @@ async fn debounce_keeps_the_last_committed_job_without_waiting_for_open_transact
     assert_eq!(claimed[0].spec.terms, debounced(2, "k", 10, Some(1_000)).terms);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn large_debounced_burst_is_settled_in_batches_and_runs_once() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -73,7 +73,7 @@ async fn large_debounced_burst_is_settled_in_batches_and_runs_once() {
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.debounced"), "0");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn invalid_debounce_options_in_sql_are_explained() {
     let t = Subject::postgres().await;
     let user = client(&t).await;
@@ -116,7 +116,7 @@ async fn reindex(Reindex(version): Reindex, runs: Data<Runs>) -> Result<i32, Job
     Ok(version)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_debounced_jobs_get_their_outcomes_from_runs_that_never_overlap() {
     const EDITS: i32 = 25;
     let database = database(&SERVER);

@@ -21,7 +21,7 @@ async fn mail(_: Mail, cx: JobContext) -> Result<(String, u32), JobError> {
     Ok((cx.queue().into(), cx.max_attempts()))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_jobs_inherit_handler_defaults_regardless_of_commit_time() {
     let url = SERVER.url(&database(&SERVER));
     let node = |name| Mesh::builder(name).store(Store::postgres(&url).unwrap());

@@ -74,7 +74,7 @@ fn documented(path: &Path) -> Vec<String> {
 }
 
 /// An object counts as an entry point if the manual mentions it or it is `SECURITY DEFINER`.
-#[actix::test]
+#[test_macros::actix]
 async fn example_calls_cover_every_overload_of_every_sql_entry_point() {
     let name = database(&SERVER);
     let version = migrate(&PostgresOptions::new(&SERVER.url(&name)).unwrap()).await.unwrap().to;

@@ -38,7 +38,7 @@ async fn register_again(store: &StoreHandle, owner: &Owner) -> Owner {
     Owner { generation: ask(store, again).await.unwrap().generation, ..owner.clone() }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lossless_failover_keeps_leases_and_running_jobs() {
     let primary = Server::start(true);
     let standby = primary.synchronous_standby();
@@ -55,7 +55,7 @@ async fn lossless_failover_keeps_leases_and_running_jobs() {
     assert_eq!(ask(&store, CountJobs).await.unwrap().of(JobState::Succeeded), 2);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -68,7 +68,7 @@ async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
     assert_eq!(renew(&t.store, &a).await, Ok(vec![]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
     // The first case deletes an old job. In the second, the deletion happened ten seconds ago.
     for (finished_ago_ms, deleted_ago_ms) in [(50_000, 0), (0, 10_000)] {
@@ -92,7 +92,7 @@ async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
 }
 
 /// Each case loses one kind of write. Behind the pooler, the store's connections do not even break.
-#[actix::test]
+#[test_macros::actix]
 async fn lost_commit_invalidates_all_leases_and_no_fencing_token_is_issued_twice() {
     let cases = ["insert", "claim", "start", "finish", "renew", "register"];
     let (mut primary, mut standby) = (Server::start(false), None::<Server>);
@@ -149,7 +149,7 @@ async fn lost_commit_invalidates_all_leases_and_no_fencing_token_is_issued_twice
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn commit_is_not_acknowledged_until_a_synchronous_standby_has_it() {
     let primary = Server::start(true);
     // This setting hides the server's warning that it has stopped waiting for the standby.
@@ -183,7 +183,7 @@ async fn commit_is_not_acknowledged_until_a_synchronous_standby_has_it() {
         .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_connection_moves_to_the_new_primary_after_a_switchover() {
     let primary = Server::start(false);
     let standby = primary.standby();
@@ -201,7 +201,7 @@ async fn every_connection_moves_to_the_new_primary_after_a_switchover() {
     assert_eq!(renew(&store, &a).await, Ok(vec![]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_leaves_no_state_in_a_pooled_session() {
     let server = Server::start(false);
     server.set(&[("default_transaction_isolation", "serializable")]);
@@ -223,7 +223,7 @@ async fn store_leaves_no_state_in_a_pooled_session() {
     assert_eq!(pooler.ask("postgres", session), before);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lease_renewal_fails_while_the_job_connection_is_down() {
     let server = Server::start(false);
     server.ask("postgres", "CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app");

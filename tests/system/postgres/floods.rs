@@ -181,7 +181,7 @@ const AHEAD_OF_JOB: usize = 3 * BATCH;
 
 const JOB_UPDATES: Writes = Writes { event: "UPDATE ON meshwork.job_states", text: "result" };
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_an_import() {
     let import = async |node: &Mesh, _| {
         let jobs = (0..1_000).map(|_| Enqueue::new(&Work::Nothing).tenant("busy"));
@@ -190,13 +190,13 @@ async fn quiet_job_waits_for_few_batches_of_an_import() {
     assert!(units_ahead(JOB_UPDATES, 1, import, quiet_job).await <= AHEAD_OF_JOB);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_large_results() {
     let flood = async |node: &Mesh, _| job(node, "busy", Work::LargeResult).await;
     assert!(units_ahead(JOB_UPDATES, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_is_not_recorded_with_the_large_results_of_serial_jobs() {
     let flood = async |node: &Mesh, key: usize| {
         let job = Enqueue::new(&Work::LargeResult).tenant("busy").serial(key.to_string());
@@ -205,7 +205,7 @@ async fn quiet_job_is_not_recorded_with_the_large_results_of_serial_jobs() {
     assert!(units_ahead(JOB_UPDATES, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -214,7 +214,7 @@ async fn quiet_job_waits_for_few_batches_of_large_steps() {
 
 /// A delayed job is not claimed by its insert, like one from SQL, a retry or a suspended flow. It
 /// takes one more commit.
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -226,7 +226,7 @@ async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_steps() {
 }
 
 /// The result of a serial job travels with a claim.
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_serial_job_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -237,7 +237,7 @@ async fn quiet_serial_job_waits_for_few_batches_of_large_steps() {
 }
 
 /// A message with a delay is stored, like a call from a `Client`, so the actor's host has to claim it.
-#[actix::test]
+#[test_macros::actix]
 async fn stored_message_to_a_quiet_actor_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -255,7 +255,7 @@ impl Signal for Ping {
     const NAME: &'static str = "ping";
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_to_a_quiet_job_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -267,7 +267,7 @@ async fn signal_to_a_quiet_job_waits_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_signals() {
     let writes = Writes { event: "INSERT ON meshwork.mail", text: "payload" };
     let flood = async |node: &Mesh, _| {
@@ -284,7 +284,7 @@ async fn quiet_job_that_needs_a_claim_waits_for_few_batches_of_large_signals() {
     assert!(units_ahead(writes, 64, flood, probe).await <= AHEAD_OF_JOB + BATCH);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancellations_pauses_and_limits_wait_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -297,7 +297,7 @@ async fn cancellations_pauses_and_limits_wait_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= 4 * BATCH);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn read_of_a_quiet_actor_waits_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -307,7 +307,7 @@ async fn read_of_a_quiet_actor_waits_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= BATCH);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_output_waits_for_few_batches_of_output() {
     let writes = Writes { event: "INSERT ON meshwork.output", text: "body" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Output).await;
@@ -316,7 +316,7 @@ async fn quiet_output_waits_for_few_batches_of_output() {
 }
 
 /// The quiet tenant's output waits for the node's previous write, which has the busy tenant's lines.
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_output_waits_for_few_batches_of_large_steps_that_also_emit() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::StepsWithLines).await;
@@ -326,7 +326,7 @@ async fn quiet_output_waits_for_few_batches_of_large_steps_that_also_emit() {
 
 /// The node writes the output of both quiet tenants in one request. With their steps, that makes
 /// two more commits.
-#[actix::test]
+#[test_macros::actix]
 async fn two_quiet_tenants_with_output_wait_for_few_batches_of_large_steps() {
     let writes = Writes { event: "INSERT ON meshwork.steps", text: "result" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Steps).await;
@@ -336,7 +336,7 @@ async fn two_quiet_tenants_with_output_wait_for_few_batches_of_large_steps() {
     assert!(units_ahead(writes, 32, flood, probe).await <= AHEAD_OF_JOB + 2 * BATCH);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_output() {
     let writes = Writes { event: "INSERT ON meshwork.output", text: "body" };
     let flood = async |node: &Mesh, _| job(node, "busy", Work::Output).await;
@@ -344,7 +344,7 @@ async fn quiet_job_waits_for_few_batches_of_output() {
     assert!(units_ahead(writes, 16, flood, quiet_job).await <= 3 * 140);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_call_waits_for_few_batches_of_many_calls_or_large_states() {
     for (callers, bytes) in [(400, 3_000), (32, 200_000)] {
         let writes = Writes { event: "INSERT OR UPDATE ON meshwork.states", text: "record" };
@@ -355,7 +355,7 @@ async fn quiet_call_waits_for_few_batches_of_many_calls_or_large_states() {
 }
 
 /// Each of these inserts is small enough to share the quiet tenant's connection.
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_large_arguments() {
     let writes = Writes { event: "INSERT ON meshwork.jobs", text: "arguments" };
     let flood =
@@ -363,7 +363,7 @@ async fn quiet_job_waits_for_few_batches_of_large_arguments() {
     assert!(units_ahead(writes, 32, flood, quiet_job).await <= AHEAD_OF_JOB);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_relayed_messages() {
     let writes = Writes { event: "INSERT ON meshwork.parcels", text: "payload" };
     // Serialize the message only once, because the flood shares its thread with the probes.

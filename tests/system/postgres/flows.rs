@@ -82,7 +82,7 @@ fn holder(n: u64) -> JobSpec {
     JobSpec { terms: Terms { unique: Some("k".into()), ..Terms::default() }, ..spec(n) }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dead_flow_does_not_finish_unwinding_while_the_row_of_a_descendant_is_locked() {
     let t = Subject::postgres().await;
     let (store, retry) = (&t.store, client(&t).await);
@@ -109,7 +109,7 @@ async fn dead_flow_does_not_finish_unwinding_while_the_row_of_a_descendant_is_lo
     assert_eq!(run(store, &a).await, [id(2)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signal_or_child_outcome_wakes_a_flow_once_its_row_is_unlocked() {
     for source in ["signal s", "children 2"] {
         let t = Subject::postgres().await;
@@ -128,7 +128,7 @@ async fn signal_or_child_outcome_wakes_a_flow_once_its_row_is_unlocked() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_signal_wakes_its_flow_in_a_session_without_triggers() {
     let t = Subject::postgres().await;
     let (a, user) = (running(&t.store, (1..=3).map(spec)).await, client(&t).await);
@@ -145,7 +145,7 @@ async fn sql_signal_wakes_its_flow_in_a_session_without_triggers() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_of_a_running_flow_is_notified_when_a_signal_arrives_or_children_finish() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
@@ -178,7 +178,7 @@ async fn node_of_a_running_flow_is_notified_when_a_signal_arrives_or_children_fi
     assert_ne!(masked(1), first);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn finishing_a_child_notifies_a_parent_on_the_same_node() {
     let (store, mut notices) = open_for_node(&SERVER.url(&database(&SERVER)), "a").await;
     let a = running(&store, [spec(1)]).await;
@@ -195,7 +195,7 @@ async fn finishing_a_child_notifies_a_parent_on_the_same_node() {
     assert_eq!(mail, [2, 3, 4].map(notice));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn racing_signals_and_an_sql_enqueue_create_one_job_per_unique_key() {
     for (ending, has_won) in [("COMMIT", true), ("ROLLBACK", false)] {
         let t = Subject::postgres().await;
@@ -224,7 +224,7 @@ async fn racing_signals_and_an_sql_enqueue_create_one_job_per_unique_key() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn signals_wait_for_a_transaction_that_finishes_their_flow_and_reach_its_successor() {
     let t = Subject::postgres().await;
     let (a, handler) = (running(&t.store, [holder(1)]).await, client(&t).await);
@@ -247,7 +247,7 @@ async fn signals_wait_for_a_transaction_that_finishes_their_flow_and_reach_its_s
 }
 
 /// Each flow receives one signal and succeeds, so most signals race with the end of their receiver.
-#[actix::test]
+#[test_macros::actix]
 async fn signals_that_race_with_the_success_of_their_flow_arrive_once_and_in_order() {
     const SENDERS: u64 = 4;
     let (url, count) = (SERVER.url(&database(&SERVER)), sized(15, 200));
@@ -277,7 +277,7 @@ async fn signals_that_race_with_the_success_of_their_flow_arrive_once_and_in_ord
     assert_eq!(run(store, &a).await, []);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn duplicate_sql_signal_is_delivered_once_if_its_job_is_retried_before_commit() {
     for is_received in [false, true] {
         let t = Subject::postgres().await;
@@ -302,7 +302,7 @@ async fn duplicate_sql_signal_is_delivered_once_if_its_job_is_retried_before_com
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn late_duplicate_signal_is_kept_only_for_the_current_unique_key_holder() {
     let t = Subject::postgres().await;
     let (a, user) = (running(&t.store, [holder(1)]).await, client(&t).await);
@@ -357,7 +357,7 @@ impl Released {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migrated_flow_keeps_its_serial_key_until_its_compensations_finish() {
     let old = Released::with_jobs(&["a", "b", "b"]);
     for (parent, add_child, n) in
@@ -384,7 +384,7 @@ async fn migrated_flow_keeps_its_serial_key_until_its_compensations_finish() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn child_of_a_compensation_can_still_run_after_the_migration() {
     let old = Released::with_jobs(&["a", "a"]);
     old.add_child(1, "undo", 11);
@@ -397,7 +397,7 @@ async fn child_of_a_compensation_can_still_run_after_the_migration() {
     assert_eq!(run(store, &a).await, [id(12)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deleting_a_migrated_cancelled_flow_does_not_cancel_its_retried_child() {
     let old = Released::with_jobs(&["a"]);
     old.add_child(1, "attached", 2);
@@ -409,7 +409,7 @@ async fn deleting_a_migrated_cancelled_flow_does_not_cancel_its_retried_child() 
     assert_eq!(run(store, &a).await, [id(2)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_rewind_restores_signals_that_were_received_before_the_migration() {
     let old = Released::with_jobs(&["a"]);
     for n in 1..=3 {
@@ -501,7 +501,7 @@ async fn attempt(
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn families_unwind_in_order_despite_retries_cancellations_and_deletions() {
     let (t, count, seed) = (Subject::postgres().await, sized(40, 200), fastrand::u64(..));
     println!("seed {seed}");
@@ -548,7 +548,7 @@ async fn families_unwind_in_order_despite_retries_cancellations_and_deletions() 
     assert_eq!(SERVER.ask(&t.database(), left), "");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn operator_action_on_a_single_job_waits_for_the_row_lock_instead_of_skipping_it() {
     let t = Subject::postgres().await;
     let (store, other, jobs) = (&t.store, client(&t).await, || vec![id(1)]);
@@ -573,7 +573,7 @@ async fn operator_action_on_a_single_job_waits_for_the_row_lock_instead_of_skipp
     assert_eq!(ask_while_locked!(Delete { jobs: jobs() }), jobs());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn ancestry_of_a_job_includes_its_parent_and_its_serial_keys() {
     let t = Subject::postgres().await;
     running(&t.store, [serial(1, "k")]).await;

@@ -100,7 +100,7 @@ fn poolers(connections: usize) -> [Pooler; 2] {
         .map(|(mode, limit)| Pooler::start_with(&SERVER, mode, &format!("{limit} = {connections}")))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_with_two_connections_serves_actors_and_bulk_requests() {
     let (role, poolers) = (Role::with_limit(2).await, poolers(2));
     let urls = [role.url(), poolers[0].url(&role.0), poolers[1].url(&role.0)];
@@ -113,7 +113,7 @@ async fn node_with_two_connections_serves_actors_and_bulk_requests() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn bulk_connection_stays_open_only_while_the_server_has_a_connection_to_spare() {
     let role = Role::with_limit(2).await;
     let (store, _notices) = open_for_node(&role.url(), "a").await;
@@ -143,7 +143,7 @@ async fn bulk_connection_stays_open_only_while_the_server_has_a_connection_to_sp
     counted.expect("closing finishes the requests that borrow a connection");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_startup_waits_until_two_connections_are_available() {
     let (role, poolers) = (Role::with_limit(1).await, poolers(1));
     let start = async |url: &str, wait| {
@@ -171,7 +171,7 @@ async fn node_startup_waits_until_two_connections_are_available() {
     assert_eq!(first + second, 3);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn idle_connections_close_and_handlers_share_the_last_one() {
     let role = Role::with_limit(-1).await;
     let node = node(&role.url()).connection_idle_timeout(Duration::from_secs(1));
@@ -200,7 +200,7 @@ async fn idle_connections_close_and_handlers_share_the_last_one() {
     mesh.shutdown(LIMIT).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_takes_transactional_jobs_only_while_it_has_a_connection_for_them() {
     let role = Role::with_limit(2).await;
     let (starved, once) =
@@ -220,7 +220,7 @@ async fn node_takes_transactional_jobs_only_while_it_has_a_connection_for_them()
     eventually("all connections close", async || role.sessions("true") == 0).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn backoff_of_transactional_steps_grows_with_the_outage() {
     let role = Role::with_limit(0).await;
     let pool = Transactions::new(&PostgresOptions::new(&role.url()).unwrap()).unwrap();

@@ -5,7 +5,7 @@ use meshwork_test_support::generated::declared;
 use meshwork_test_support::generated::harness::{check_with_pruning, check_with_restarts, seeds};
 use meshwork_test_support::stores::SERVER;
 
-#[actix::test]
+#[test_macros::actix]
 async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {
     for (database, drains) in [("generated_drains", true), ("generated_aborts", false)] {
         SERVER.create(database, None);
@@ -15,13 +15,13 @@ async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_between_crashes_does_not_change_the_effects_of_generated_flows() {
     SERVER.create("generated_pruning", None);
     check_with_pruning(seeds(12), SERVER.url("generated_pruning").parse().unwrap()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn declared_flows_keep_their_rules_across_restarts() {
     for (database, drains) in [("declared_drains", true), ("declared_aborts", false)] {
         SERVER.create(database, None);

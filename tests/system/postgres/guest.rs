@@ -103,7 +103,7 @@ fn every_option(name: &str) -> String {
     jobs.replace('é', r"\u00e9").replace('€', r"\u20AC").replace('😀', r"\ud83d\ude00")
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_option_works_in_every_kind_of_transaction() {
     for encoding in ["UTF8", "SQL_ASCII"] {
         let name = format!("kinds_{}", encoding.to_lowercase());
@@ -149,7 +149,7 @@ async fn every_option_works_in_every_kind_of_transaction() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn every_entry_point_works_in_every_kind_of_transaction() {
     for encoding in ["UTF8", "SQL_ASCII"] {
         let name = format!("uses_{}", encoding.to_lowercase());
@@ -191,7 +191,7 @@ async fn every_entry_point_works_in_every_kind_of_transaction() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_signals_are_validated_and_deduplicated_at_every_isolation_level() {
     let name = migrated().await;
     let (app, other) = (client(&name).await, client(&name).await);
@@ -241,7 +241,7 @@ async fn sql_signals_are_validated_and_deduplicated_at_every_isolation_level() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_signal_can_be_received_exactly_once_as_soon_as_it_commits() {
     let name = migrated().await;
     let ask = |sql: &str| SERVER.ask(&name, sql);
@@ -262,7 +262,7 @@ async fn sql_signal_can_be_received_exactly_once_as_soon_as_it_commits() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn committed_jobs_are_announced_even_if_the_server_allows_prepared_transactions() {
     let client = client(&migrated().await).await;
     let job = "SELECT meshwork.enqueue('work', '0')";
@@ -286,7 +286,7 @@ async fn committed_jobs_are_announced_even_if_the_server_allows_prepared_transac
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn enqueue_under_snapshot_isolation_finds_a_duplicate_that_was_updated_concurrently() {
     let name = migrated().await;
     let (app, other) = (client(&name).await, client(&name).await);
@@ -306,7 +306,7 @@ async fn enqueue_under_snapshot_isolation_finds_a_duplicate_that_was_updated_con
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn batches_with_the_same_unique_keys_in_any_order_do_not_deadlock() {
     let name = migrated().await;
     let mesh = node(&name).await;
@@ -325,7 +325,7 @@ async fn batches_with_the_same_unique_keys_in_any_order_do_not_deadlock() {
     assert!(mesh.shutdown(Duration::from_secs(30)).await.finished);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn new_attempt_terminates_only_the_transaction_of_the_previous_attempt() {
     let name = migrated().await;
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
@@ -355,7 +355,7 @@ async fn new_attempt_terminates_only_the_transaction_of_the_previous_attempt() {
     join(transactions.begin(claim), commit).await.0.unwrap().rollback().await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn inserts_blocked_on_one_unique_key_do_not_delay_other_inserts() {
     let name = migrated().await;
     let (app, store) = (client(&name).await, open(&SERVER.url(&name)).await);
@@ -390,7 +390,7 @@ async fn inserts_blocked_on_one_unique_key_do_not_delay_other_inserts() {
     assert!(inserts < 100, "the callers took {inserts} statements, instead of sharing a few");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schedule_blocked_on_a_unique_key_does_not_delay_other_schedules() {
     let name = migrated().await;
     let (app, mesh) = (client(&name).await, node(&name).await);
@@ -410,7 +410,7 @@ async fn schedule_blocked_on_a_unique_key_does_not_delay_other_schedules() {
     assert!(mesh.shutdown(Duration::from_secs(30)).await.finished);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_full_disk_fails_the_readiness_check_and_shows_in_the_overview() {
     let name = migrated().await;
     let mesh = node(&name).await;
@@ -426,7 +426,7 @@ async fn a_full_disk_fails_the_readiness_check_and_shows_in_the_overview() {
     assert!(mesh.shutdown(Duration::from_secs(30)).await.finished);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn infinite_times_are_rejected_and_extreme_times_are_stored() {
     let app = client(&migrated().await).await;
     let enqueue = async |option: &str, value: &str| {

@@ -80,7 +80,7 @@ impl Handles<Ring> for Alarm {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_becomes_idle_only_after_all_follow_up_work_has_finished() {
     let folder = folder_in_memory();
     let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
@@ -95,7 +95,7 @@ async fn node_becomes_idle_only_after_all_follow_up_work_has_finished() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unserved_backlog_does_not_hide_a_runnable_job_from_the_idle_check() {
     let database = database(&SERVER);
     let store = Store::postgres(&SERVER.url(&database)).unwrap();

@@ -22,7 +22,7 @@ async fn enqueue(client: &Client, cast: &str, text: &str) -> Result<Vec<JobId>, 
     Ok(rows.iter().map(|row| row.get::<_, &str>(0).parse().unwrap()).collect())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn enqueue_json_accepts_and_rejects_the_same_texts_as_the_library() {
     let t = Subject::postgres().await;
     let client = connect(&t).await;
@@ -51,7 +51,7 @@ async fn enqueue_json_accepts_and_rejects_the_same_texts_as_the_library() {
     assert!(client.query("SELECT meshwork.enqueue_json(NULL)", &[]).await.is_err());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dependency_on_a_duplicate_job_is_redirected_to_the_original_job() {
     let t = Subject::postgres().await;
     let client = connect(&t).await;
@@ -68,7 +68,7 @@ async fn dependency_on_a_duplicate_job_is_redirected_to_the_original_job() {
     assert_eq!(SERVER.ask(&t.database(), kinds), "{f,t}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn enqueue_json_needs_the_privilege_to_call_enqueue() {
     let t = Subject::postgres().await;
     let client = connect(&t).await;
@@ -86,7 +86,7 @@ async fn enqueue_json_needs_the_privilege_to_call_enqueue() {
     assert_eq!(refused, Err("permission denied for function enqueue".into()));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_gets_the_defaults_of_its_handler() {
     let t = Subject::postgres().await;
     let client = connect(&t).await;

@@ -20,7 +20,7 @@ async fn start_both(url: &str, wait: Duration) -> [Result<(), String>; 2] {
     [node.map(drop).map_err(|e| e.to_string()), client.map(drop).map_err(|e| e.to_string())]
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn startup_retries_an_unavailable_database_but_not_a_rejected_login() {
     let server = Server::start(false);
     server.stop(false);

@@ -78,7 +78,7 @@ async fn assert_no_deadlocks(t: &Subject, nodes: Vec<(StoreHandle, Owner)>) {
     assert_eq!(read_statistic(t, deadlocks).await, 0);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_claims_never_exceed_a_concurrency_limit() {
     const JOBS: u64 = 400;
     const LIMITS: [usize; 4] = [2, 4, 5, 9];
@@ -142,7 +142,7 @@ async fn concurrent_claims_never_exceed_a_concurrency_limit() {
     assert_no_deadlocks(&t, nodes).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_inserts_and_claims_respect_serial_keys_and_permits() {
     const ROUNDS: u64 = 60;
     const PERMITS: usize = 8;
@@ -200,7 +200,7 @@ async fn concurrent_inserts_and_claims_respect_serial_keys_and_permits() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn insert_rechecks_a_serial_key_that_changed_before_it_was_locked() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -235,7 +235,7 @@ fn serial_and_limited(n: u64) -> NewJob {
     NewJob { claim: true, ..unclaimed(JobSpec { terms, ..spec(n) }, "a") }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -267,7 +267,7 @@ async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn new_serial_job_does_not_overtake_parked_jobs_with_the_same_limit_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -277,7 +277,7 @@ async fn new_serial_job_does_not_overtake_parked_jobs_with_the_same_limit_key() 
     assert_eq!(ids(&claim_due(&t.store, &a, 2).await), [id(1), id(2)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_nodes_start_exactly_as_many_jobs_as_the_rate_limit_allows() {
     let t = Subject::postgres().await;
     let nodes = nodes(&t).await;
@@ -305,7 +305,7 @@ const LOCK_GATE: &str = "
     BEGIN; SELECT pg_advisory_xact_lock(meshwork.lock_class('meshwork.limits'), meshwork.lock_of(g))
     FROM meshwork.gate_of(0, 'k') g";
 
-#[actix::test]
+#[test_macros::actix]
 async fn stalled_transaction_that_locks_a_gate_delays_only_the_jobs_of_that_gate() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -319,7 +319,7 @@ async fn stalled_transaction_that_locks_a_gate_delays_only_the_jobs_of_that_gate
     assert_eq!(ids(&claim_due(&t.store, &a, 1).await), [id(1)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_is_not_parked_merely_because_its_gate_is_locked() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -340,7 +340,7 @@ async fn job_is_not_parked_merely_because_its_gate_is_locked() {
     assert_eq!(ids(&claim_due(&t.store, &a, 9).await), [id(1)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrent_inserts_take_only_half_of_the_permits() {
     for scope in LimitScope::ALL {
         for limit in [Limit::new().concurrency(12), Limit::new().rate(12, HOUR)] {
@@ -370,7 +370,7 @@ async fn concurrent_inserts_take_only_half_of_the_permits() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn setting_a_limit_waits_for_claims_that_are_in_progress() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;
@@ -385,7 +385,7 @@ async fn setting_a_limit_waits_for_claims_that_are_in_progress() {
     join(set_limit(&t.store, "k", Limit::new().concurrency(1)), commit).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn retried_exchange_takes_each_rate_limit_token_only_once() {
     for loss in [Loss::Request, Loss::Reply] {
         let t = Subject::postgres().await;
@@ -438,7 +438,7 @@ const BACKLOGS: &str = "
         SELECT 'slow/' || n, h.seq, s.limits_version, steady_ms + 3600000, steady_ms + 3600000
         FROM generate_series(1, 20000) n, meshwork.handlers h, meshwork.store s, meshwork.clock()";
 
-#[actix::test]
+#[test_macros::actix]
 async fn claims_scan_neither_parked_backlogs_nor_the_rows_of_unrelated_limit_keys() {
     // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
@@ -480,7 +480,7 @@ async fn claims_scan_neither_parked_backlogs_nor_the_rows_of_unrelated_limit_key
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rate_limit_rows_are_deleted_once_their_limit_keys_are_idle() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -498,7 +498,7 @@ async fn rate_limit_rows_are_deleted_once_their_limit_keys_are_idle() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn many_limited_jobs_enqueued_through_sql_are_parked_without_blocking_claims() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -521,7 +521,7 @@ async fn many_limited_jobs_enqueued_through_sql_are_parked_without_blocking_clai
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.limit_wakes"), "1");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_rejects_an_invalid_limit_key() {
     let t = Subject::postgres().await;
     let enqueue =
@@ -536,7 +536,7 @@ async fn sql_rejects_an_invalid_limit_key() {
     assert_eq!(SERVER.ask(&t.database(), "SELECT limit_key FROM meshwork.job"), "o'neil €/*");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn schema_upgrade_keeps_the_privileges_on_the_enqueue_function() {
     let database = released_database(&SERVER, 1);
     let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
@@ -554,7 +554,7 @@ async fn schema_upgrade_keeps_the_privileges_on_the_enqueue_function() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn successive_small_claims_use_the_permits_of_every_limit_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -571,7 +571,7 @@ async fn due_in(store: &StoreHandle) -> Option<Duration> {
     ask(store, NextDue::of(node("a"))).await.unwrap().due_in
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn permit_freed_while_a_claim_is_parking_jobs_is_noticed_without_polling() {
     const FINISH: &str = "UPDATE meshwork.job_states SET state = 4 WHERE state = 2";
     let during_the_claim = format!(
@@ -596,7 +596,7 @@ async fn permit_freed_while_a_claim_is_parking_jobs_is_noticed_without_polling()
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn wakeup_is_scheduled_even_if_a_rate_limit_refills_during_the_claim() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;

@@ -53,7 +53,7 @@ async fn next_event(subscription: &mut Subscription<u32>) -> u32 {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn client_publishes_and_subscribes_until_it_is_closed() {
     let url = format!("{}&schema=jobs", SERVER.url(&database(&SERVER)));
     let (node, client) = start(Store::postgres(&url).unwrap()).await;
@@ -76,7 +76,7 @@ async fn client_publishes_and_subscribes_until_it_is_closed() {
     node.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn client_watches_an_actor_with_and_without_notifications() {
     let (pooler, folder) =
         (Pooler::start(&SERVER, PoolMode::Transaction), tempfile::tempdir().unwrap());
@@ -144,7 +144,7 @@ async fn deploy(store: Store, of_client: Option<Store>, is_linked: bool) {
     old.shutdown(LIMIT).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn replicas_that_start_and_stop_lose_no_message_on_any_route() {
     let (pooler, folder) =
         (Pooler::start(&SERVER, PoolMode::Transaction), tempfile::tempdir().unwrap());

@@ -173,7 +173,7 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
     SERVER.ask("postgres", &format!("DROP DATABASE {name} WITH (FORCE)"));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn upgrade_succeeds_without_client_errors_despite_slow_vacuums_and_role_timeouts() {
     for version in 2..MIGRATIONS.len() {
         for is_printed in [false, true] {
@@ -182,7 +182,7 @@ async fn upgrade_succeeds_without_client_errors_despite_slow_vacuums_and_role_ti
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_lock_covers_every_table_and_view_of_the_current_schema() {
     let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
     migrate(&options).await.unwrap();
@@ -198,7 +198,7 @@ async fn migration_lock_covers_every_table_and_view_of_the_current_schema() {
     migrate_to(&options, &[MIGRATIONS, &[check]].concat()).await.unwrap();
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn upgrade_keeps_the_options_that_were_set_on_views() {
     let set = "
         ALTER VIEW meshwork.job SET (security_barrier);
@@ -217,7 +217,7 @@ async fn upgrade_keeps_the_options_that_were_set_on_views() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn the_grants_in_the_manual_suffice_before_and_after_an_upgrade() {
     let grants = "
         GRANT USAGE ON SCHEMA meshwork TO app; GRANT SELECT ON meshwork.job TO app;
@@ -241,7 +241,7 @@ async fn the_grants_in_the_manual_suffice_before_and_after_an_upgrade() {
 const LOCK_WAITS: &str = "
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
-#[actix::test]
+#[test_macros::actix]
 async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_commits() {
     let name = released_database(&SERVER, 2);
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
@@ -262,7 +262,7 @@ async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_comm
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
     let previous = MIGRATIONS.len() - 1;
     let name = released_database(&SERVER, previous);
@@ -278,7 +278,7 @@ async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
     assert_eq!(error.code().unwrap().code(), "MW003", "{error:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn blocked_index_build_names_the_blocking_session_and_can_be_cancelled_and_rerun() {
     let name = released_database(&SERVER, 3);
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);

@@ -57,7 +57,7 @@ async fn send_every_change(store: &StoreHandle, before: impl Fn()) -> Vec<String
     answers
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn exchange_retried_after_a_broken_connection_gives_the_same_answers() {
     let expected = send_every_change(&open(&SERVER.url(&database(&SERVER))).await, || {}).await;
     for loss in [Loss::Request, Loss::Reply] {
@@ -71,7 +71,7 @@ async fn exchange_retried_after_a_broken_connection_gives_the_same_answers() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn fast_path_calls_survive_a_lost_reply_without_leaving_children_claimed() {
     for loss in [Loss::Request, Loss::Reply] {
         let proxy = Proxy::start(SERVER.port()).await;
@@ -110,7 +110,7 @@ async fn fast_path_calls_survive_a_lost_reply_without_leaving_children_claimed()
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_registration_succeeds_despite_a_lost_reply() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
@@ -132,7 +132,7 @@ async fn node_registration_succeeds_despite_a_lost_reply() {
     assert_eq!(ask(&store, again).await, Err(StoreError::Taken(node("a"), generation)));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn cancellation_with_a_lost_reply_reports_an_unknown_outcome() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
@@ -147,7 +147,7 @@ async fn cancellation_with_a_lost_reply_reports_an_unknown_outcome() {
     assert_eq!(state(&store, 1).await, JobState::Cancelled);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     let proxy = Proxy::start(SERVER.port()).await;
     let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
@@ -178,7 +178,7 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     panic!("the store does not reconnect");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn frozen_node_can_be_reaped_despite_its_open_transaction() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;

@@ -12,7 +12,7 @@ impl Job for Where {
     type Output = String;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn each_tenant_is_served_only_by_its_mesh() {
     let (names, mut meshes) = (["east", "west"], Vec::<(Mesh, Client)>::new());
     for name in names {

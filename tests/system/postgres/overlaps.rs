@@ -127,7 +127,7 @@ impl Scenario<'_> {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn overlapping_transactions_neither_strand_jobs_nor_run_two_jobs_of_one_key_at_once() {
     let t = Subject::postgres().await;
     let [node] = register(&t.store, ["a"]).await;
@@ -174,7 +174,7 @@ async fn with_expired_holder() -> (Subject, [Owner; 2]) {
     (t, nodes)
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn uncommitted_reuse_of_an_expired_unique_key_blocks_no_node() {
     for (end, holder) in [("COMMIT", 2), ("ROLLBACK", 4)] {
         let (t, [a, b]) = with_expired_holder().await;
@@ -198,7 +198,7 @@ async fn uncommitted_reuse_of_an_expired_unique_key_blocks_no_node() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn only_one_of_two_racing_transactions_gets_the_unique_key_of_an_expired_job() {
     let (t, _) = with_expired_holder().await;
     let (first, second) = (client(&t).await, client(&t).await);
@@ -213,7 +213,7 @@ async fn only_one_of_two_racing_transactions_gets_the_unique_key_of_an_expired_j
     assert_eq!(holder.unwrap().get::<_, String>(0), id(2).to_string());
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn limit_can_be_set_while_a_transaction_reuses_an_expired_unique_key() {
     let (t, _) = with_expired_holder().await;
     let user = client(&t).await;
@@ -222,7 +222,7 @@ async fn limit_can_be_set_while_a_transaction_reuses_an_expired_unique_key() {
     assert_eq!(ask(&t.store, SetLimit { target, limit, is_default: false }).await, Ok(true));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_unblocks_jobs_that_deadlocked_under_the_previous_release() {
     let database = released_database(&SERVER, 2);
     let (older, newer) = (id(1), id(2));

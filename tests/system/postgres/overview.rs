@@ -22,7 +22,7 @@ const JOBS: &str = "
             CASE WHEN n >= 10000 THEN n END
         FROM generate_series(0, 19999) n, meshwork.handlers h WHERE h.name = 'other'";
 
-#[actix::test]
+#[test_macros::actix]
 async fn census_stays_within_its_read_budget_with_or_without_statistics() {
     for statistics in ["SELECT", "ANALYZE"] {
         let t = Subject::postgres().await;
@@ -41,7 +41,7 @@ async fn census_stays_within_its_read_budget_with_or_without_statistics() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn listing_the_nodes_does_not_wait_for_a_slow_read() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;
@@ -60,7 +60,7 @@ async fn listing_the_nodes_does_not_wait_for_a_slow_read() {
     assert_eq!((limits.unwrap().len(), nodes), (0, 1));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn census_counts_jobs_enqueued_through_sql_before_they_are_assigned_a_lane() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;

@@ -7,7 +7,7 @@ use meshwork_test_support::wait::eventually;
 
 use super::fixtures::client;
 
-#[actix::test]
+#[test_macros::actix]
 async fn racing_registration_fails_startup_only_if_it_comes_from_another_address() {
     for is_predecessor in [true, false] {
         let t = Subject::postgres().await;

@@ -151,7 +151,7 @@ async fn reaches(mesh: &Mesh, job: &Ticket<Work>, state: JobState) {
     .await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn singletons_and_actors_answer_unlinked_nodes_with_and_without_notifications() {
     let (pooler, folder) =
         (Pooler::start(&SERVER, PoolMode::Transaction), tempfile::tempdir().unwrap());
@@ -176,7 +176,7 @@ async fn singletons_and_actors_answer_unlinked_nodes_with_and_without_notificati
     futures_util::future::join_all(checks).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn only_cancellations_and_awaited_outcomes_send_hints_and_no_notification_has_users_data() {
     let url = SERVER.url(&database(&SERVER));
     let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
@@ -209,7 +209,7 @@ async fn only_cancellations_and_awaited_outcomes_send_hints_and_no_notification_
     assert!(!log.has(&unawaited.id().to_string()) && !log.has("secret"));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn linked_nodes_send_no_hint_through_the_store() {
     let url = SERVER.url(&database(&SERVER));
     let store = Store::postgres(&url).unwrap();
@@ -230,7 +230,7 @@ async fn linked_nodes_send_no_hint_through_the_store() {
     assert!(!log.has(" hint "), "{:?}", log.lines);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn client_receives_hints_on_its_own_channel_even_after_reconnecting() {
     let (database, name) = (database(&SERVER), client_name(1));
     let store =
@@ -250,7 +250,7 @@ async fn client_receives_hints_on_its_own_channel_even_after_reconnecting() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn parcel_from_a_long_transaction_arrives_without_rescans_of_delivered_parcels() {
     const POST: &str = "SELECT meshwork.swap_parcels($1, 0, array_fill('b'::text, ARRAY[$2::int]), array_fill('x'::bytea, ARRAY[$2::int]))";
     let t = Subject::postgres().await;

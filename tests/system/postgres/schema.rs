@@ -15,7 +15,7 @@ use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
 
-#[actix::test]
+#[test_macros::actix]
 async fn concurrently_starting_nodes_create_the_schema_once() {
     let url = SERVER.url(&database(&SERVER));
     let stores = join_all((0..8).map(|_| open(&url))).await;
@@ -23,7 +23,7 @@ async fn concurrently_starting_nodes_create_the_schema_once() {
     assert!(ids.iter().all(|id| *id == ids[0] && id.is_ok()), "{ids:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn opening_rejects_a_newer_schema_and_creates_none_if_upgrades_are_off() {
     let database = database(&SERVER);
     let url = SERVER.url(&database);
@@ -41,7 +41,7 @@ async fn opening_rejects_a_newer_schema_and_creates_none_if_upgrades_are_off() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -50,7 +50,7 @@ async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_is_refused_until_the_leases_of_nodes_before_schema_version_4_have_ended() {
     let endings = [
         (2, "reaped = true"),
@@ -91,7 +91,7 @@ async fn work(server: &Server, database: &str, schema: &str, url: &str) {
     assert_eq!(ask(&store, Retire { owner: a }).await, Ok(0));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn meshes_in_different_schemas_can_share_one_database() {
     let database = database(&SERVER);
     // The last two schema names are also names of variables in the store's SQL functions.
@@ -101,7 +101,7 @@ async fn meshes_in_different_schemas_can_share_one_database() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_works_in_a_database_that_publishes_all_tables() {
     let database = database(&SERVER);
     SERVER.ask(&database, "CREATE PUBLICATION everything FOR ALL TABLES");
@@ -112,7 +112,7 @@ async fn store_works_in_a_database_that_publishes_all_tables() {
     assert_eq!(SERVER.ask(&database, without_identity), "0");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_works_whatever_the_default_isolation_level() {
     let database = database(&SERVER);
     let set = "SET default_transaction_isolation = serializable";
@@ -120,7 +120,7 @@ async fn store_works_whatever_the_default_isolation_level() {
     work(&SERVER, &database, "meshwork", &SERVER.url(&database)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn new_store_rejects_a_latin1_database_but_accepts_sql_ascii() {
     for (database, encoding) in [("latin", "LATIN1"), ("bytes", "SQL_ASCII")] {
         let create =
@@ -132,7 +132,7 @@ async fn new_store_rejects_a_latin1_database_but_accepts_sql_ascii() {
     work(&SERVER, "bytes", "meshwork", &SERVER.url("bytes")).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn printed_sql_creates_a_schema_that_nodes_accept() {
     let database = database(&SERVER);
     let script = SERVER.folder().join(format!("{database}.sql"));
@@ -162,7 +162,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
     lines.filter(|line| !line.starts_with('\\')).map(Into::into).collect()
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn new_and_migrated_databases_are_identical() {
     let new = migrated_definitions(&database(&SERVER)).await;
     assert!(new.iter().any(|line| line.starts_with("CREATE FUNCTION meshwork.exchange(")));
@@ -174,7 +174,7 @@ async fn new_and_migrated_databases_are_identical() {
 }
 
 /// sqlx and Diesel send a migration as one simple query, inside a transaction that they end.
-#[actix::test]
+#[test_macros::actix]
 async fn script_for_migration_tools_runs_inside_their_transaction() {
     let new = migrated_definitions(&database(&SERVER)).await;
     let known = MIGRATIONS.len();
@@ -229,7 +229,7 @@ fn every_constant_of_the_sql_is_defined() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn upgrade_gives_new_functions_the_owner_and_grants_of_the_old_ones() {
     let database = released_database(&SERVER, 2);
     let restrict = "
@@ -249,7 +249,7 @@ async fn upgrade_gives_new_functions_the_owner_and_grants_of_the_old_ones() {
     assert_eq!(SERVER.ask(&database, privileges), "t|f|keeper|postgres", "`identify` is not new");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn upgrade_from_version_1_keeps_the_jobs_of_many_queues() {
     let database = released_database(&SERVER, 1);
     let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
@@ -267,7 +267,7 @@ async fn upgrade_from_version_1_keeps_the_jobs_of_many_queues() {
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.handlers"), "10");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -289,7 +289,7 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
 }
 
 /// The index build has to wait for a transaction that stays open for longer than any request may take.
-#[actix::test]
+#[test_macros::actix]
 async fn slow_migration_neither_times_out_nor_disrupts_running_nodes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -326,7 +326,7 @@ async fn slow_migration_neither_times_out_nor_disrupts_running_nodes() {
     register(&open(&SERVER.url(&t.database())).await, ["b"]).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn sql_enqueue_accepts_json_and_jsonb_but_rejects_run_at_combined_with_delay() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;

@@ -52,7 +52,7 @@ async fn block(arbiter: &Arbiter) -> mpsc::Sender<()> {
     unblock
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn leases_are_kept_and_reaped_while_the_arbiter_for_jobs_is_blocked() {
     let SplitStore { store, for_jobs, running: _running, .. } = start().await;
     let _blocked = block(&for_jobs).await;
@@ -68,7 +68,7 @@ async fn leases_are_kept_and_reaped_while_the_arbiter_for_jobs_is_blocked() {
     timeout(PATIENCE, requests).await.expect("no request needs the blocked arbiter");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_are_inserted_and_claimed_while_the_arbiter_for_leases_is_blocked() {
     let SplitStore { store, for_leases, running: _running, .. } = start().await;
     let [a] = register(&store, ["a"]).await;
@@ -80,7 +80,7 @@ async fn jobs_are_inserted_and_claimed_while_the_arbiter_for_leases_is_blocked()
     timeout(PATIENCE, requests).await.expect("no request needs the blocked arbiter");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn closing_the_store_also_ends_requests_about_leases() {
     let SplitStore { store, running, .. } = start().await;
     store.close().await;
@@ -88,7 +88,7 @@ async fn closing_the_store_also_ends_requests_about_leases() {
     assert_eq!(renew(&store, &owner("a", 1)).await, Err(StoreError::Stopped));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn loss_of_either_arbiter_is_reported() {
     for is_for_jobs in [true, false] {
         let SplitStore { mut deaths, for_jobs, for_leases, running: _running, .. } = start().await;

@@ -35,7 +35,7 @@ async fn running(store: &StoreHandle) -> Owner {
     a
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_step_whose_reply_is_lost_is_stored_once() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
@@ -49,7 +49,7 @@ async fn a_step_whose_reply_is_lost_is_stored_once() {
     assert_eq!(steps.iter().map(|step| &*step.name).collect::<Vec<_>>(), ["request", "reply"]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn appending_job_output_survives_lost_replies_and_does_not_wait_for_a_row_lock() {
     let (proxy, name) = (Proxy::start(SERVER.port()).await, database(&SERVER));
     let store = open(&proxy.url(&name)).await;
@@ -76,7 +76,7 @@ async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String
     recorded.map(drop).map_err(|error| error.as_db_error().unwrap().message().into())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn stale_step_transaction_neither_commits_nor_blocks_the_next_attempt() {
     let t = Subject::postgres().await;
     SERVER.ask(&t.database(), EFFECTS);
@@ -162,13 +162,13 @@ async fn run(node: MeshBuilder) -> (Outcome<[u32; 3]>, String) {
     (outcome, effects(&database))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn transactional_steps_take_effect_once() {
     let expected = (Outcome::Succeeded([2; 3]), "left own right".into());
     assert_eq!(run(Mesh::builder("a").job(pay)).await, expected);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_fails_permanently_if_a_transactional_step_does_not_commit_its_result() {
     // Each case has the step result that is recorded (if any), the transaction's last statement,
     // and the expected effects.
@@ -201,7 +201,7 @@ async fn job_fails_permanently_if_a_transactional_step_does_not_commit_its_resul
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn transactional_handler_cannot_start_a_step_transaction() {
     async fn both(job: Pay, cx: JobContext, _: PgTransaction) -> Result<[u32; 3], JobError> {
         pay(job, cx).await
@@ -213,7 +213,7 @@ async fn transactional_handler_cannot_start_a_step_transaction() {
     assert!(error.contains("but the handler takes a PgTransaction"), "{error}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_cancellation() {
     let pay = async |Pay(url), cx: JobContext| {
         let twice =
@@ -235,7 +235,7 @@ async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_can
     assert_eq!(run(Mesh::builder("a").job(pay)).await, (Outcome::Cancelled, "first".into()));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn declared_transactional_steps_take_effect_once_despite_failed_tries() {
     let pay = async |Pay(url), cx: FlowContext| {
         let left = cx.step_in_transaction("left", async |step, tx| {

@@ -19,7 +19,7 @@ use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
 
-#[actix::test]
+#[test_macros::actix]
 async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -34,7 +34,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
     assert_eq!(unserved, Ok(vec![UnservedHandler { handler: handler("typo"), waiting: 1 }]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
     let server = Server::start(true);
     let store = open(&server.url("postgres")).await;
@@ -54,7 +54,7 @@ async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn outage_error_names_the_server_without_the_password() {
     let server = Server::start(false);
     let url = format!("postgres://postgres:s3cret@127.0.0.1:{}/postgres", server.port());
@@ -71,7 +71,7 @@ async fn outage_error_names_the_server_without_the_password() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_refuses_to_write_to_a_database_that_was_recreated_under_the_same_name() {
     let database = database(&SERVER);
     let store = open(&SERVER.url(&database)).await;
@@ -88,7 +88,7 @@ async fn store_refuses_to_write_to_a_database_that_was_recreated_under_the_same_
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.jobs"), "0");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn renewal_does_not_wait_for_exchanges_holding_the_lease_lock() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -109,7 +109,7 @@ async fn renewal_does_not_wait_for_exchanges_holding_the_lease_lock() {
     assert_eq!(reap.await, Ok(Some(Reaped::default())));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn unstorable_value_fails_only_its_own_request() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -127,7 +127,7 @@ async fn unstorable_value_fails_only_its_own_request() {
     );
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn constraint_violation_fails_only_its_own_request() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -141,7 +141,7 @@ async fn constraint_violation_fails_only_its_own_request() {
     assert!(matches!(&answers[1], Err(StoreError::Failed(reason)) if reason.contains("check")));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn open_user_transaction_blocks_no_node() {
     let t = Subject::postgres().await;
     let [a, b] = register(&t.store, ["a", "b"]).await;
@@ -188,7 +188,7 @@ async fn open_user_transaction_blocks_no_node() {
     assert_eq!(free, [one, after, unique], "what it has enqueued is there with its commit");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn open_transaction_blocks_only_inserts_with_the_same_unique_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -214,7 +214,7 @@ async fn open_transaction_blocks_only_inserts_with_the_same_unique_key() {
     assert_eq!(many.await, Ok(vec![Inserted::Unclaimed; 5_000]));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_with_circular_dependencies_still_run() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -234,7 +234,7 @@ async fn jobs_with_circular_dependencies_still_run() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_a_succeeded_prerequisite_does_not_strand_an_uncommitted_job() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -254,7 +254,7 @@ async fn pruning_a_succeeded_prerequisite_does_not_strand_an_uncommitted_job() {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn pruning_a_finished_serial_job_does_not_strand_the_next_one() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -271,7 +271,7 @@ async fn pruning_a_finished_serial_job_does_not_strand_the_next_one() {
 }
 
 /// Simulates a process that freezes in the middle of a commit.
-#[actix::test]
+#[test_macros::actix]
 async fn postgres_terminates_a_session_that_stalls_while_settling_jobs() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -286,7 +286,7 @@ async fn postgres_terminates_a_session_that_stalls_while_settling_jobs() {
     assert!(silent.batch_execute("COMMIT").await.is_err(), "the server has ended it");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_enqueued_from_an_old_snapshot_does_not_wait_for_finished_jobs() {
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
         let t = Subject::postgres().await;
@@ -312,7 +312,7 @@ async fn job_enqueued_from_an_old_snapshot_does_not_wait_for_finished_jobs() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_transaction_sees_concurrent_job_changes_whatever_the_default_isolation() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -334,7 +334,7 @@ async fn handler_transaction_sees_concurrent_job_changes_whatever_the_default_is
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1), (id(3), 1, 1)]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn inserting_serial_keys_in_opposite_orders_does_not_deadlock() {
     const KEYS: u64 = 50;
     let t = Subject::postgres().await;
@@ -352,7 +352,7 @@ async fn inserting_serial_keys_in_opposite_orders_does_not_deadlock() {
     assert_eq!(claim_due(&t.store, &a, 999).await.len() as u64, KEYS, "one of each");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn one_transaction_settles_a_bounded_number_of_dependants() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -376,7 +376,7 @@ async fn one_transaction_settles_a_bounded_number_of_dependants() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn requests_fail_with_a_store_gone_error_after_the_schema_is_dropped() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -391,7 +391,7 @@ async fn requests_fail_with_a_store_gone_error_after_the_schema_is_dropped() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn connections_use_tls_and_verify_certificates_when_configured() {
     let server = Server::start(false);
     let folder = server.folder();

@@ -74,7 +74,7 @@ fn node(database: &str) -> meshwork::MeshBuilder {
     Mesh::builder("a").bind("127.0.0.1:0").store(store).poll_interval(Duration::from_secs(3_600))
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn handler_writes_commit_once_despite_failed_attempts() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
@@ -131,7 +131,7 @@ async fn plain(_: Plain) -> Result<(), JobError> {
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn superseded_attempt_commits_nothing_and_does_not_block_its_successor() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
@@ -153,7 +153,7 @@ async fn superseded_attempt_commits_nothing_and_does_not_block_its_successor() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn exhausted_handler_pool_blocks_neither_lease_renewals_nor_other_jobs() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
@@ -182,7 +182,7 @@ async fn exhausted_handler_pool_blocks_neither_lease_renewals_nor_other_jobs() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn dropping_a_handler_cancels_its_blocked_statement() {
     let database = database();
     let mesh = node(&database).job(add).cancel_grace(Duration::ZERO).start().await.unwrap();
@@ -208,7 +208,7 @@ async fn dropping_a_handler_cancels_its_blocked_statement() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn losing_the_last_connection_costs_a_started_job_no_attempt() {
     let test = async |job: Enqueue<Add>| {
         let database = database();
@@ -235,7 +235,7 @@ async fn losing_the_last_connection_costs_a_started_job_no_attempt() {
     tokio::join!(test(one("late", 0).max_attempts(1)), test(one("late", 0).at_most_once()));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn store_backs_off_between_reconnections_to_a_read_only_server() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
@@ -264,7 +264,7 @@ async fn store_backs_off_between_reconnections_to_a_read_only_server() {
     eventually("the store writes again", async || identify().await.is_ok()).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn request_timeout_reports_the_last_store_error() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
@@ -315,7 +315,7 @@ async fn share(
     Ok(cx.attempt())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn context_outliving_its_handler_does_not_affect_the_outcome() {
     let database = database();
     let kept = Mutex::new(Vec::<JobContext>::new());
@@ -327,7 +327,7 @@ async fn context_outliving_its_handler_does_not_affect_the_outcome() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn job_exists_only_if_its_enqueueing_transaction_commits() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
@@ -371,7 +371,7 @@ async fn chain(_: Chain, tx: PgTransaction, cx: JobContext) -> Result<JobId, Job
     if cx.attempt() == 1 { Err(JobError::retry("not yet")) } else { Ok(next.id()) }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_enqueued_by_a_handler_commit_with_its_transaction() {
     let database = database();
     let mesh = node(&database).job(add).job(chain).start().await.unwrap();
@@ -386,7 +386,7 @@ async fn jobs_enqueued_by_a_handler_commit_with_its_transaction() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn jobs_can_be_enqueued_with_plain_sql() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
@@ -426,7 +426,7 @@ async fn jobs_can_be_enqueued_with_plain_sql() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
     let started = Mesh::builder("a").bind("127.0.0.1:0").job(add).start().await;
     let error = started.err().map(|error| error.to_string()).unwrap();
@@ -438,7 +438,7 @@ async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
     assert!(matches!(StartError::NoTransactions("add".into()).to_string(), text if text == error));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn startup_rejects_a_blocking_handler_that_takes_a_transaction() {
     let blocks = |_: Add, _: PgTransaction| -> Result<u32, JobError> { Ok(0) };
     let started = Mesh::builder("a").job_blocking(blocks).start().await;

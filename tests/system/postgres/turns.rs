@@ -61,7 +61,7 @@ async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
     assert!(matches!(&next, NextWork::Message(job) if job.claim() == claim(n, 1)), "{next:?}");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_call_cannot_overtake_a_message_committed_through_sql() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
@@ -74,7 +74,7 @@ async fn actor_call_cannot_overtake_a_message_committed_through_sql() {
     assert_claims(store, &a, "k", 1).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn blocked_or_rejected_turn_does_not_fail_the_other_turns_of_its_batch() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
@@ -103,7 +103,7 @@ async fn blocked_or_rejected_turn_does_not_fail_the_other_turns_of_its_batch() {
     assert_eq!(close_all(store, &a, blocked).await, [DONE, DONE, DONE, DONE, MORE]);
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn turns_are_not_blocked_by_serial_key_locks_or_other_requests() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
@@ -124,7 +124,7 @@ async fn turns_are_not_blocked_by_serial_key_locks_or_other_requests() {
     assert!(claim_due(store, &a, 9).await.iter().any(|job| job.spec.id == id(2)));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_call_takes_effect_once_despite_a_racing_insert_of_the_same_id() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
@@ -146,7 +146,7 @@ async fn actor_call_takes_effect_once_despite_a_racing_insert_of_the_same_id() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn nodes_that_update_the_same_actors_in_opposite_orders_lose_no_update() {
     let database = database(&SERVER);
     let host = async |name, keys: [&str; 5], first: u64| {
@@ -169,7 +169,7 @@ async fn nodes_that_update_the_same_actors_in_opposite_orders_lose_no_update() {
     assert_eq!(SERVER.ask(&database, stored), format!("{0}|{0}", a + b));
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn actor_message_that_arrives_while_the_previous_turn_commits_is_never_stranded() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
@@ -187,7 +187,7 @@ async fn actor_message_that_arrives_while_the_previous_turn_commits_is_never_str
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn turn_retried_after_a_broken_connection_takes_effect_once() {
     for (loss, of_call) in [(Loss::Request, DONE), (Loss::Reply, CloseOutcome::Declined)] {
         let proxy = Proxy::start(SERVER.port()).await;
@@ -205,7 +205,7 @@ async fn turn_retried_after_a_broken_connection_takes_effect_once() {
     }
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn deleted_timer_is_not_mistaken_for_a_lost_commit() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
@@ -217,7 +217,7 @@ async fn deleted_timer_is_not_mistaken_for_a_lost_commit() {
     assert_claims(store, &a, "k", 2).await;
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn client_notifies_an_actor_host_directly_only_if_it_inserts_few_messages() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
@@ -265,7 +265,7 @@ fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
     format!("SELECT meshwork.post(epoch, 1000, '{turn}') FROM meshwork.store")
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn timer_fired_before_the_migration_stays_listed_until_its_message_finishes() {
     let database = released_database(&SERVER, 3);
     let start = "UPDATE meshwork.job_states SET state = 2, started = 1, token = 1";
@@ -285,7 +285,7 @@ async fn timer_fired_before_the_migration_stays_listed_until_its_message_finishe
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.timers WHERE key = 'k'"), "0");
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn migration_finds_timers_set_before_and_during_the_upgrade() {
     let database = released_database(&SERVER, 3);
     let (url, later) = (SERVER.url(&database), 3_600_000);

@@ -39,7 +39,7 @@ async fn note(_: Note, cx: JobContext, runs: Data<Runs>) -> Result<(), JobError>
     Ok(())
 }
 
-#[actix::test]
+#[test_macros::actix]
 async fn rolling_upgrade_under_load_runs_every_job_exactly_once() {
     let (database, runs) = (database(&SERVER), Runs::default());
     let url = SERVER.url(&database);

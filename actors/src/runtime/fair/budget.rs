@@ -213,7 +213,7 @@ mod tests {
         assert!(slice.is_spent());
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn consecutive_short_slices_share_one_budget() {
         let mut streak = Streak::new(Budget { steps: 3, time: Duration::MAX });
         let short = SliceOutcome { steps: 1, took: Duration::ZERO, is_spent: false };

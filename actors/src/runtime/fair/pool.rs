@@ -234,7 +234,7 @@ mod tests {
         BlockingPool::new(threads, Arc::default())
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn tenants_run_round_robin_regardless_of_backlog() {
         let pool = pool(1);
         // Use a long quantum. With a short one, a tenant would exceed its quantum if the OS
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(*order.lock().unwrap(), "aabacba");
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn pool_returns_a_panic_as_an_error_and_skips_abandoned_tasks() {
         let pool = pool(1);
         let (hold, held) = mpsc::channel::<()>();
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(last.await, Ok(7));
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn thread_survives_panic_in_destructor() {
         struct Bomb;
 
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(pool.run('a', 1, || 7).await, Ok(7));
     }
 
-    #[actix::test]
+    #[test_macros::actix]
     async fn pool_runs_up_to_threads_max_tasks_concurrently() {
         let pool = pool(3);
         let barrier = Arc::new(std::sync::Barrier::new(3));

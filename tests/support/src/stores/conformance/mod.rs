@@ -49,6 +49,11 @@ use futures_util::future::LocalBoxFuture;
 
 use super::subject::Subject;
 
+/// Runs a case in a new actix system. The case is boxed, so that the runtime is compiled only once.
+pub fn block_on(case: LocalBoxFuture<'static, ()>) {
+    actix::System::new().block_on(case);
+}
+
 macro_rules! cases {
     ($($module:ident { $($case:ident,)* })*) => {
         // Boxed, so that each case is compiled once and not once per store.
@@ -62,9 +67,11 @@ macro_rules! cases {
             ($subject:expr) => {
                 use $crate::stores::Subject;
 
-                $($(#[actix::test]
-                async fn $case() {
-                    $crate::stores::conformance::$case($subject).await;
+                $($(#[test]
+                fn $case() {
+                    $crate::stores::conformance::block_on(Box::pin(async {
+                        $crate::stores::conformance::$case($subject).await;
+                    }));
                 })*)*
             };
         }
