@@ -1,8 +1,10 @@
 //! Counts what a busy tenant commits while a quiet tenant waits for one job or one actor call.
 
-use std::pin::pin;
+use std::thread;
 use std::time::Duration;
 
+use actix::System;
+use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, select};
 use meshwork::live::Topic;
 use meshwork::prelude::*;
@@ -13,6 +15,7 @@ use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::sync::oneshot;
 
 use super::fixtures::database;
 
@@ -114,7 +117,7 @@ fn log(Writes { event, text }: &Writes) -> String {
 async fn units_ahead(
     writes: Writes,
     callers: usize,
-    flood: impl AsyncFn(&Mesh, usize),
+    flood: impl AsyncFn(&Mesh, usize) + Send + 'static,
     probe: impl AsyncFn(&Mesh),
 ) -> usize {
     let url = SERVER.url(&database(&SERVER));
@@ -132,25 +135,28 @@ async fn units_ahead(
     let _subscription = subscriber.subscribe_to(&topic()).await.unwrap();
     // From now on, the node knows of both tenants.
     probe(&node).await;
-    let caller = async |n| {
-        for _ in 0..1_000 {
-            flood(&node, n).await;
-        }
-    };
-    let probes = pin!(async {
-        eventually("the flood has begun", async || written().await > 4 * SHARED_BATCH_UNITS).await;
-        let mut units = Vec::new();
-        for _ in 0..7 {
-            let before = written().await;
-            probe(&node).await;
-            units.push(written().await - before);
-        }
-        units
+    // The flood has its own thread. On the probes' thread, its callers could delay a probe by
+    // serializing their arguments, and the store would commit their requests meanwhile.
+    let (busy, (stop, stopped)) = (node.clone(), oneshot::channel::<()>());
+    let flood = thread::spawn(move || {
+        let caller = async |n| {
+            for _ in 0..1_000 {
+                flood(&busy, n).await;
+            }
+        };
+        let callers = join_all((0..callers).map(caller)).boxed_local();
+        let is_stopped = select(stopped, callers).map(|it| matches!(it, Either::Left(_)));
+        System::new().block_on(is_stopped.boxed_local())
     });
-    let Either::Left((mut units, _)) = select(probes, join_all((0..callers).map(caller))).await
-    else {
-        panic!("the flood has ended before the probes");
-    };
+    eventually("the flood has begun", async || written().await > 4 * SHARED_BATCH_UNITS).await;
+    let mut units = Vec::new();
+    for _ in 0..7 {
+        let before = written().await;
+        probe(&node).await;
+        units.push(written().await - before);
+    }
+    drop(stop);
+    assert!(flood.join().unwrap(), "the flood has ended before the probes");
     node.shutdown(Duration::ZERO).await;
     units.sort_unstable();
     println!("units during each probe: {units:?}");
@@ -348,7 +354,7 @@ async fn quiet_job_waits_for_few_batches_of_output() {
 async fn quiet_call_waits_for_few_batches_of_many_calls_or_large_states() {
     for (callers, bytes) in [(400, 3_000), (32, 200_000)] {
         let writes = Writes { event: "INSERT OR UPDATE ON meshwork.states", text: "record" };
-        let flood = async |node: &Mesh, key| edit(node, "busy", key, bytes).await;
+        let flood = async move |node: &Mesh, key| edit(node, "busy", key, bytes).await;
         let probe = async |node: &Mesh| edit(node, "quiet", 0, 0).await;
         assert!(units_ahead(writes, callers, flood, probe).await <= 2 * BATCH, "{bytes} bytes");
     }
@@ -366,9 +372,9 @@ async fn quiet_job_waits_for_few_batches_of_large_arguments() {
 #[test_macros::actix]
 async fn quiet_job_waits_for_few_batches_of_relayed_messages() {
     let writes = Writes { event: "INSERT ON meshwork.parcels", text: "payload" };
-    // Serialize the message only once, because the flood shares its thread with the probes.
+    // Serialize the message only once, because that is slow in an unoptimised build.
     let message = to_raw_value(&"x".repeat(100_000)).unwrap();
-    let flood = async |node: &Mesh, _| {
+    let flood = async move |node: &Mesh, _| {
         node.publish(&topic(), &message).await.unwrap();
         actix_rt::time::sleep(Duration::from_millis(50)).await;
     };
