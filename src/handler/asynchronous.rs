@@ -12,6 +12,8 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
+#[cfg(feature = "postgres-no-provider")]
+use super::steps::ancestry::check_result;
 use super::steps::declared::context::FLOW;
 use super::steps::declared::engine;
 use super::steps::declared::tries::StepDefaults;
@@ -93,6 +95,15 @@ fn into_end<J: Job>(
     Box::pin(running.map(move |it| end_of_flow::<J>(&cx, it)))
 }
 
+/// Applies [`check_result`] while the handler's transaction can still be rolled back.
+#[cfg(feature = "postgres-no-provider")]
+fn check_before_commit(
+    running: LocalBoxFuture<'static, AttemptEnd>,
+    cx: JobContext,
+) -> LocalBoxFuture<'static, AttemptEnd> {
+    Box::pin(async move { check_result(&cx, running.await).await })
+}
+
 pub(crate) struct TypedRunner<J, Args, H> {
     handler: H,
     options: JobOptions,
@@ -131,7 +142,10 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> HandlerRunner for TypedRunne
             #[cfg(feature = "postgres-no-provider")]
             Ok(job) if self.is_transacted => {
                 let handler = self.handler.clone();
-                let call = move |cx| into_end::<J>(handler.call(job, &cx), cx);
+                let call = move |attempt| {
+                    let cx = JobContext(attempt);
+                    check_before_commit(into_end::<J>(handler.call(job, &cx), cx.clone()), cx)
+                };
                 Box::pin(transaction::run(attempt, limit, Box::new(call)))
             }
             Ok(job) => {

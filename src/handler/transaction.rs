@@ -14,9 +14,7 @@ use meshwork_protocol::encoding::phrases::COMMIT_FAILED;
 use meshwork_protocol::job::AttemptEnd;
 use tokio_postgres::Client;
 
-use super::JobContext;
 use super::not_started::not_started;
-use super::steps::ancestry::check_result;
 
 /// A handler argument that provides an open transaction on the node's PostgreSQL database.
 ///
@@ -65,7 +63,7 @@ impl fmt::Debug for PgTransaction {
 }
 
 /// A handler with its job. Its type is erased so that [`run`] is compiled once, not for each handler.
-type BoxedHandler = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, AttemptEnd>>;
+type BoxedHandler = Box<dyn FnOnce(Attempt) -> LocalBoxFuture<'static, AttemptEnd>>;
 
 /// Runs a handler in a transaction, and commits or rolls back according to its result. The timeout
 /// starts once the transaction has begun. If the node has lost its last connection since it took
@@ -100,11 +98,7 @@ async fn run_in(
     let retry = |error| AttemptEnd::Retry { error, after: None };
     let transaction = Arc::new(transaction);
     let extensions = attempt.extensions.with(PgTransaction(transaction.clone()));
-    let end = {
-        let cx = JobContext(Attempt { extensions, ..attempt });
-        let end = handler(cx.clone()).await;
-        check_result(&cx, end).await
-    };
+    let end = handler(Attempt { extensions, ..attempt }).await;
     if Arc::strong_count(&transaction) > 1 {
         // Yield, so that tasks which the handler has aborted drop their clones of the transaction.
         tokio::task::yield_now().await;
