@@ -1,7 +1,6 @@
 //! The handlers of `DequeOwner` for enqueue requests, from the application and from running jobs.
 
 use actix::prelude::*;
-use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::store::StoreError;
 
 use crate::jobs::batch::{Batch, BatchOfHandler, Tickets};
@@ -10,8 +9,9 @@ use crate::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use crate::jobs::messages::CheckJob;
 use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::SpawnedResponse;
 
-type EnqueueFuture<T> = LocalBoxFuture<'static, Result<T, EnqueueError>>;
+type EnqueueResponse<T> = SpawnedResponse<Result<T, EnqueueError>>;
 
 impl DequeOwner {
     fn enqueue_batch(
@@ -19,12 +19,12 @@ impl DequeOwner {
         batch: Batch,
         of_handler: bool,
         ctx: &mut FairContext<Self>,
-    ) -> EnqueueFuture<Tickets> {
+    ) -> EnqueueResponse<Tickets> {
         let accepted = match batch.into_jobs() {
             Ok(requests) => self.enqueue(requests, of_handler, ctx),
-            Err(error) => return Box::pin(async { Err(error) }),
+            Err(error) => return SpawnedResponse::new(async { Err(error) }),
         };
-        Box::pin(async move { accepted.await.map(Tickets::new) })
+        SpawnedResponse::new(async move { accepted.await.map(Tickets::new) })
     }
 
     fn enqueue_one<J: Job>(
@@ -32,12 +32,12 @@ impl DequeOwner {
         job: Enqueue<J>,
         of_handler: bool,
         ctx: &mut FairContext<Self>,
-    ) -> EnqueueFuture<Ticket<J>> {
+    ) -> EnqueueResponse<Ticket<J>> {
         let accepted = match job.into_untyped() {
             Ok(request) => self.enqueue(vec![request], of_handler, ctx),
-            Err(error) => return Box::pin(async { Err(error) }),
+            Err(error) => return SpawnedResponse::new(async { Err(error) }),
         };
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             let accepted = accepted.await?.first().copied();
             accepted.map(Ticket::accepted).ok_or(EnqueueError::Store(StoreError::Stopped))
         })
@@ -45,7 +45,7 @@ impl DequeOwner {
 }
 
 impl<J: Job> Handler<Enqueue<J>> for DequeOwner {
-    type Result = EnqueueFuture<Ticket<J>>;
+    type Result = EnqueueResponse<Ticket<J>>;
 
     fn handle(&mut self, job: Enqueue<J>, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_one(job, false, ctx)
@@ -53,7 +53,7 @@ impl<J: Job> Handler<Enqueue<J>> for DequeOwner {
 }
 
 impl<J: Job> Handler<OfHandler<J>> for DequeOwner {
-    type Result = EnqueueFuture<Ticket<J>>;
+    type Result = EnqueueResponse<Ticket<J>>;
 
     fn handle(&mut self, OfHandler(job): OfHandler<J>, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_one(job, true, ctx)
@@ -61,7 +61,7 @@ impl<J: Job> Handler<OfHandler<J>> for DequeOwner {
 }
 
 impl Handler<Batch> for DequeOwner {
-    type Result = EnqueueFuture<Tickets>;
+    type Result = EnqueueResponse<Tickets>;
 
     fn handle(&mut self, batch: Batch, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch, false, ctx)
@@ -69,7 +69,7 @@ impl Handler<Batch> for DequeOwner {
 }
 
 impl Handler<BatchOfHandler> for DequeOwner {
-    type Result = EnqueueFuture<Tickets>;
+    type Result = EnqueueResponse<Tickets>;
 
     fn handle(&mut self, batch: BatchOfHandler, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch.0, true, ctx)

@@ -3,6 +3,8 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use actix::dev::{MessageResponse, OneshotSender};
+use actix::{Actor, Message};
 use actix_rt::System;
 use actix_rt::task::JoinHandle;
 use futures_util::future::{BoxFuture, LocalBoxFuture, maybe_done};
@@ -40,6 +42,30 @@ fn spawn_boxed(future: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
 pub fn spawn_anywhere(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     let future: BoxFuture<'static, ()> = Box::pin(future);
     if System::is_registered() { spawn_boxed(future) } else { Handle::current().spawn(future) }
+}
+
+/// A handler's response that runs as a task, even if the caller stops waiting.
+///
+/// It behaves like actix's `ResponseFuture`, but uses [`spawn`]. That matters for generic messages,
+/// whose handlers are compiled in the application, once for each job type.
+pub struct SpawnedResponse<T>(LocalBoxFuture<'static, T>);
+
+impl<T> SpawnedResponse<T> {
+    pub(crate) fn new(future: impl Future<Output = T> + 'static) -> Self {
+        Self(Box::pin(future))
+    }
+}
+
+impl<A: Actor, M: Message> MessageResponse<A, M> for SpawnedResponse<M::Result> {
+    fn handle(self, _: &mut A::Context, caller: Option<OneshotSender<M::Result>>) {
+        spawn(async move {
+            let response = self.0.await;
+            if let Some(caller) = caller {
+                // Sending fails if the caller has given up, which is harmless.
+                drop(caller.send(response));
+            }
+        });
+    }
 }
 
 /// Waits for all `futures`, and returns their outputs in order.
