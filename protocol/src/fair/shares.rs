@@ -9,6 +9,15 @@
 //! less than the cost of one job. The arriving tenant therefore goes before a tenant that floods
 //! the node, but gains nothing by having been idle. A stream of new tenants also starves nobody.
 //!
+//! Slot time is *unused* while a slot is free and a job waits for its start to be committed. That
+//! time is divided among the busy tenants by weight, which shortens their leads. If the store limits
+//! a flood of very short jobs, the flood uses almost no slot time. Without this rule, a tenant with
+//! longer jobs would wait beside free slots for the flood to catch up.
+//!
+//! A tenant whose next job is in the store may *lag* behind the others, up to [`TENANT_LAG_MAX`].
+//! It catches up by being charged half for its later jobs, so the others keep starting jobs
+//! meanwhile.
+//!
 //! A running job cannot be preempted, so tenants with long jobs must also *leave room*. They keep
 //! one slot free for each recently active tenant that has no backlog and no long job. Up to an
 //! eighth of the slots are kept free in this way. A tenant's jobs are assumed to be long until the
@@ -29,6 +38,10 @@ use crate::time::Instant;
 /// the job runs, so that one long job does not delay the tenant's next one for long.
 const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
 
+/// A tenant may lag by its share of this much of the node's time. Beyond that, the deque pauses for
+/// it. If jobs are short, the next ordinary claim arrives sooner, and no pause leaves slots idle.
+const TENANT_LAG_MAX: Duration = Duration::from_millis(100);
+
 /// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);
 
@@ -48,8 +61,10 @@ pub struct Shares {
     accounts: SortedMap<Tenant, SlotAccount>,
     index: AccountIndex,
     runs: HashMap<JobId, ChargedJob>,
-    /// The position of the tenant that was served last.
+    /// The position of the tenant that was served last, plus a share of the time unused since.
     reached: u128,
+    /// The part of `reached` that stands for unused slot time.
+    unused: u128,
     /// The slot time that is added to an arriving tenant's position: seven eighths of the typical
     /// up-front charge for a job, over all tenants.
     entry_cost: Option<Duration>,
@@ -75,6 +90,10 @@ struct SlotAccount {
     /// The refunded time that was not applied, because it would have moved the position below
     /// [`Shares::reached`]. It is deducted from later charges.
     pending_refund: u128,
+    /// How far the others got ahead while the tenant's jobs were in the store.
+    lag: u128,
+    /// The value of [`Shares::unused`] when `lag` was last updated.
+    unused_seen: u128,
     /// The smoothed duration of the tenant's jobs.
     duration: Option<Duration>,
     running: usize,
@@ -93,8 +112,19 @@ impl SlotAccount {
 
     fn charge(&mut self, time: Duration) {
         let cost = self.scaled(time);
-        self.position += cost.saturating_sub(self.pending_refund);
-        self.pending_refund = self.pending_refund.saturating_sub(cost);
+        let refunded = self.pending_refund.min(cost);
+        let caught_up = self.lag.min((cost - refunded) / 2);
+        self.position += cost - refunded - caught_up;
+        self.pending_refund -= refunded;
+        self.lag -= caught_up;
+    }
+
+    /// Raises the position to `reached`. A tenant with jobs in the store keeps the difference as
+    /// lag, except for slot time that no other tenant used.
+    fn raise(&mut self, reached: u128, unused: u128, lag_max: u128) {
+        let behind = self.stored.map_or(0, |_| reached.saturating_sub(self.position));
+        self.lag = (self.lag + behind).saturating_sub(unused - self.unused_seen).min(lag_max);
+        (self.position, self.unused_seen) = (self.position.max(reached), unused);
     }
 
     fn refund(&mut self, time: Duration, reached: u128) {
@@ -125,8 +155,16 @@ impl SlotAccount {
         !self.has_backlog && self.lasting() == 0
     }
 
-    fn awaited_at(&self) -> Option<u128> {
-        (self.stored.is_some() && !self.is_queued).then_some(self.position)
+    /// If the tenant's next job is in the store, returns a sort key that is lowest for the tenant
+    /// that lags most. Subtracting `unused_seen` keeps the key valid while more time goes unused.
+    fn awaited_at(&self) -> Option<i128> {
+        let at = self.position.cast_signed() - (self.lag + self.unused_seen).cast_signed();
+        (self.stored.is_some() && !self.is_queued).then_some(at)
+    }
+
+    fn busy_weight(&self) -> usize {
+        let is_busy = self.is_queued || self.running > 0 || self.stored.is_some();
+        if is_busy { self.weight.max(1) as usize } else { 0 }
     }
 
     fn idle_since(&self) -> Option<Instant> {
@@ -138,8 +176,9 @@ impl SlotAccount {
 #[derive(Clone, Debug, Default)]
 struct AccountIndex {
     stored: SortedSet<Tenant>,
-    awaited: SortedSet<(u128, Tenant)>,
+    awaited: SortedSet<(i128, Tenant)>,
     idle: SortedSet<(Instant, Tenant)>,
+    busy_weight: usize,
     long_jobs: usize,
     needing_room: usize,
     not_short: usize,
@@ -170,6 +209,7 @@ impl AccountIndex {
         let recount = |sum: &mut usize, count: fn(&SlotAccount) -> usize| {
             *sum = *sum + new.map_or(0, count) - old.map_or(0, count);
         };
+        recount(&mut self.busy_weight, SlotAccount::busy_weight);
         recount(&mut self.long_jobs, SlotAccount::long);
         recount(&mut self.needing_room, |it| usize::from(it.needs_room()));
         recount(&mut self.not_short, |it| usize::from(!it.is_short()));
@@ -181,6 +221,22 @@ impl Shares {
     /// tenants.
     pub fn set_slots(&mut self, slots: usize) {
         self.slots = slots;
+    }
+
+    /// Divides unused slot time among the busy tenants.
+    pub fn share_unused(&mut self, slot_time: Duration) {
+        let each = self.divided(slot_time);
+        self.reached += each;
+        self.unused += each;
+    }
+
+    /// Returns how far each busy tenant's position moves if they share `slot_time` by weight.
+    fn divided(&self, slot_time: Duration) -> u128 {
+        SlotAccount::default().scaled(slot_time) / self.index.busy_weight.max(1) as u128
+    }
+
+    fn lag_max(&self) -> u128 {
+        self.divided(TENANT_LAG_MAX) * self.slots as u128
     }
 
     /// Returns a tenant's position.
@@ -214,11 +270,12 @@ impl Shares {
             self.accounts.insert(tenant.clone(), account);
         }
         let (reached, entry_cost) = (self.reached, self.entry_cost.unwrap_or(UNMEASURED));
+        let unused = self.unused;
         self.update(tenant, |account| {
             if !account.is_queued && account.stored.is_none() {
                 let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
                 account.position = account.position.max(reached + account.scaled(cost));
-                account.pending_refund = 0;
+                (account.pending_refund, account.lag, account.unused_seen) = (0, 0, unused);
             }
         });
     }
@@ -231,12 +288,12 @@ impl Shares {
         let Some(account) = self.accounts.get(tenant) else { return };
         let typical = account.duration.or(self.entry_cost).unwrap_or(UNMEASURED);
         let charged = typical.clamp(Duration::from_micros(1), TENANT_ADVANCE_MAX);
-        let position = account.position.max(self.reached);
+        let (reached, unused, lag_max) = (self.reached, self.unused, self.lag_max());
         if is_next {
-            self.reached = position;
+            self.reached = account.position.max(reached);
         }
         self.update(tenant, |account| {
-            account.position = position;
+            account.raise(reached, unused, lag_max);
             account.charge(charged);
             account.running += 1;
             account.has_backlog = account.is_queued;
@@ -296,11 +353,12 @@ impl Shares {
         self.update(tenant, |account| account.stored = priority);
     }
 
-    /// Among the tenants whose next job is in the store, returns the one with the lowest position,
-    /// along with that position and the job's priority.
+    /// Among the tenants whose next job is in the store, returns the one that lags most. Also
+    /// returns the highest position that may be served before it, and its job's priority.
     pub fn awaited(&self) -> Option<(&Tenant, u128, i16)> {
-        let (position, tenant) = self.index.awaited.first()?;
-        Some((tenant, *position, self.accounts.get(tenant)?.stored?))
+        let (at, tenant) = self.index.awaited.first()?;
+        let limit = (self.unused + self.lag_max()).saturating_add_signed(*at);
+        Some((tenant, limit, self.accounts.get(tenant)?.stored?))
     }
 
     /// Returns `true` if the tenant has no queued job and is either idle, or runs only a few short
@@ -393,9 +451,8 @@ impl Shares {
         }
         // Advance `reached` even while no job starts. Otherwise a new tenant would be owed the slot
         // time that others used before it arrived.
-        let busy = self.accounts.values().filter(|it| it.idle_since().is_none());
-        let awaited = self.index.awaited.first().map(|(position, _)| *position);
-        let lowest = busy.map(|account| account.position).chain(awaited).min().unwrap_or(0);
+        let busy = self.accounts.values().filter(|it| it.busy_weight() > 0);
+        let lowest = busy.map(|account| account.position).min().unwrap_or(0);
         let lead = SlotAccount::default().scaled(TENANT_ADVANCE_MAX);
         self.reached = self.reached.max(lowest.saturating_sub(lead));
     }
@@ -454,6 +511,38 @@ mod tests {
         shares.advance(Instant::ZERO + ms(3_600_000));
         let lead = shares.position(&a) - shares.join(&b, 1);
         assert_eq!(lead, SlotAccount::default().scaled(TENANT_ADVANCE_MAX - UNMEASURED));
+    }
+
+    #[test]
+    fn unused_slot_time_is_divided_among_busy_tenants_by_weight() {
+        let (mut shares, new) = (Shares::default(), tenant("new"));
+        shares.join(&tenant("a"), 1);
+        shares.join(&tenant("b"), 3);
+        shares.admit(&tenant("idle"), 9);
+        shares.share_unused(ms(400));
+        assert_eq!(shares.position(&new), SlotAccount::default().scaled(ms(100)));
+    }
+
+    #[test]
+    fn tenant_whose_jobs_were_in_the_store_catches_up_at_half_price() {
+        // Two tenants share two slots, so one may lag by 100 ms.
+        for (used, unused, halved) in [(60, 0, 12), (500, 0, 20), (60, 500, 12), (0, 500, 0)] {
+            let (mut shares, a, b) = (Shares::default(), tenant("a"), tenant("b"));
+            shares.set_slots(2);
+            shares.claimed(&[(&a, 1, Some(0)), (&b, 1, Some(0))], |_| false);
+            let run = |shares: &mut Shares, of: &Tenant| {
+                let before = shares.position(of).max(shares.reached);
+                shares.start(job(0), of, true);
+                shares.finish(&job(0), Some(ms(10)));
+                (shares.position(of) - before) / SlotAccount::default().scaled(ms(1))
+            };
+            (0..used / 10).for_each(|_| assert_eq!(run(&mut shares, &b), 10));
+            shares.start(job(1), &b, true);
+            shares.share_unused(ms(unused));
+            let charges: Vec<_> = (0..30).map(|_| run(&mut shares, &a)).collect();
+            let expected = [vec![5; halved], vec![10; 30 - halved]].concat();
+            assert_eq!(charges, expected, "{used} ms used, {unused} ms unused");
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ use super::bounds::{STARTED_AHEAD_WAIT, WORK_AHEAD};
 use crate::bounds::JOBS_AHEAD_MAX;
 use crate::ewma::ewma;
 use crate::fair::bounds::BATCH_SERVICE_MAX;
-use crate::time::micros;
+use crate::time::{Instant, micros};
 
 /// The amount of work that one claim takes from a store with a backlog. It spreads the fixed cost
 /// of a round trip over many jobs, and other nodes can still steal them.
@@ -69,6 +69,10 @@ pub struct CreditLine {
     job_us: u64,
     /// The longest wait of the jobs that arrived since the last refill.
     waited_us: u64,
+    /// See [`ExecutorPace::unused`].
+    unused: Duration,
+    /// The time up to which `unused` is counted.
+    observed_at: Instant,
     is_batching: bool,
     /// Whether the next grant refills the batch of credits even if much of the batch is left.
     is_refill_due: bool,
@@ -85,6 +89,8 @@ impl CreditLine {
             service_us: 0,
             job_us: 0,
             waited_us: 0,
+            unused: Duration::ZERO,
+            observed_at: Instant::ZERO,
             is_batching: false,
             is_refill_due: false,
         }
@@ -152,7 +158,17 @@ impl CreditLine {
             service_us: jobs.service_us,
             is_batching: self.is_batching,
             spare_credits: self.granted.saturating_sub(self.unbatched()),
+            unused: self.unused,
         }
+    }
+
+    /// Records that since the previous call, `running` of the executor's `in_hand` jobs have held a
+    /// slot.
+    pub fn observe_slots(&mut self, now: Instant, running: usize, in_hand: usize) {
+        let unused = u32::try_from(in_hand.min(self.slots).saturating_sub(running));
+        let time = now.saturating_since(self.observed_at);
+        self.unused = self.unused.saturating_add(time.saturating_mul(unused.unwrap_or(u32::MAX)));
+        self.observed_at = self.observed_at.max(now);
     }
 
     /// Records how long an arriving job had been due.
@@ -273,7 +289,7 @@ fn smooth(known: &mut u64, sample: Duration) {
     *known = if *known == 0 { us } else { average(*known) };
 }
 
-/// How many jobs a node needs in advance to keep its slots busy.
+/// How busy a node's slots are, and how many jobs it needs in advance to keep them busy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExecutorPace {
     /// The maximum number of concurrent jobs.
@@ -292,6 +308,9 @@ pub struct ExecutorPace {
     pub service_us: u64,
     /// Whether the executor starts jobs in batches, because there is a backlog.
     pub is_batching: bool,
+    /// The total time for which slots have been free while jobs waited for their starts to be
+    /// committed. Slots that a limit or a lack of jobs keeps free do not count.
+    pub unused: Duration,
 }
 
 impl ExecutorPace {

@@ -1311,6 +1311,7 @@ impl Machine for Executor {
     type Effect = Effect;
 
     fn handle(&mut self, now: Instant, input: Input) {
+        self.credits.observe_slots(now, self.running, self.in_hand);
         match input {
             Input::Run(assignment) => self.run(now, assignment),
             Input::RunChunk(jobs) => self.run_chunk(now, jobs),
@@ -1372,6 +1373,7 @@ impl Machine for Executor {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
+        self.credits.observe_slots(now, self.running, self.in_hand);
         while let Some((_, serial)) = self.record_again.pop_front_if(|(at, _)| *at <= now) {
             match self.jobs.get(&serial) {
                 Some(TrackedJob { phase: JobPhase::Starting { .. }, .. }) => {

@@ -268,6 +268,11 @@ impl Deque {
         self.shares.set_slots(slots);
     }
 
+    /// See [`Shares::share_unused`].
+    pub fn share_unused(&mut self, slot_time: Duration) {
+        self.shares.share_unused(slot_time);
+    }
+
     /// Returns the tenants' accounts.
     pub fn shares(&self) -> &Shares {
         &self.shares
@@ -379,18 +384,18 @@ impl Deque {
         }
     }
 
-    /// Pauses the deque for one claim if the tenant whose turn is next has its job still in the
-    /// store.
+    /// Pauses the deque for one claim if a tenant whose next job is in the store would otherwise
+    /// lag too far behind.
     fn pause_for_stored_tenant(&mut self, now: Instant) {
         while !self.is_paused()
-            && let Some((tenant, position, priority)) = self.shares.awaited()
+            && let Some((tenant, limit, priority)) = self.shares.awaited()
         {
             if !self.gates.is_open_to(tenant) {
                 self.shares.set_stored(&tenant.clone(), None);
                 continue;
             }
             let is_ahead = |(next, of_tenant): (&Tenant, &TenantJobs)| {
-                self.shares.position(next) > position
+                self.shares.position(next) > limit
                     && of_tenant.level(&self.gates).is_some_and(|level| level.0 <= priority)
             };
             if self.tenants.next(&self.gates).is_some_and(is_ahead) {

@@ -1,8 +1,8 @@
 //! Pauses the deque for one claim, so that tenants whose jobs are in the store get their share.
 //!
 //! A node whose deque has enough jobs does not claim. It would therefore run all of them before any
-//! job in the store, even if it is another tenant's turn. During a *pause*, the tenants in the
-//! deque are deferred. The deque then counts as low, which triggers a claim that skips those
+//! job in the store, however far another tenant lags behind its share. During a *pause*, the tenants
+//! in the deque are deferred. The deque then counts as low, which triggers a claim that skips those
 //! tenants. The pause ends when a claim returns jobs or finds the store empty, and after
 //! [`TENANT_PAUSE_MAX`] at the latest.
 

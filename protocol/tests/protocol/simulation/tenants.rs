@@ -151,6 +151,46 @@ fn slot_time_is_shared_by_weight() {
     assert_shared(NODE, 24_000, &[("a", 1, 900), ("b", 2, 400), ("c", 1, 100), ("d", 4, 300)]);
 }
 
+#[test]
+fn queued_jobs_share_the_slots_of_a_capped_queue_by_weight() {
+    for (weight, length_ms) in [(1, 400), (3, 200)] {
+        let mut sharing = with_options([("a", TenantOptions::new().weight(weight))]);
+        sharing.queues.insert(None, 2);
+        let mut world = mesh(1, sharing);
+        for _ in 0..24 {
+            submit(&mut world, NODE, "a", length_ms);
+            submit(&mut world, NODE, "b", 200);
+        }
+        world.run_for(ms(500));
+        let from = world.now();
+        world.run_for(ms(2_400));
+        let [a, b] = ["a", "b"].map(|tenant| used(&world, tenant, from, world.now()));
+        let error = a / (a + b) * f64::from(weight + 1) / f64::from(weight) - 1.0;
+        assert!(error.abs() <= 0.1, "weight {weight}, jobs of {length_ms} ms: {a:.3} and {b:.3}");
+    }
+}
+
+#[test]
+fn flood_that_the_store_limits_leaves_slots_to_longer_jobs() {
+    for (host, length_ms) in [(NODE, 300), (OUTSIDE, 1_000)] {
+        let mut world = mesh(1, Sharing::default());
+        // Let the node measure the long jobs, so that they get no head start.
+        submit(&mut world, host, "long", length_ms);
+        world.run_for(ms(2_000));
+        world.store_faults().delay = ms(25)..=ms(25);
+        flood(&mut world, host, "short", 1, 4_000);
+        flood(&mut world, host, "long", length_ms, 30_000 / length_ms);
+        world.run_for(ms(1_500));
+        let from = world.now();
+        world.run_for(ms(2_000));
+        let [long, short] = ["long", "short"].map(|it| used(&world, it, from, world.now()));
+        let case = format!("jobs of {length_ms} ms at host {host}: {long:.3} and {short:.3}");
+        println!("{case}");
+        assert!(runs(&world, "short").len() < 4_000, "the flood has ended: {case}");
+        assert!(long >= 0.25 && short > 0.0, "{case}");
+    }
+}
+
 /// Submits 10 ms jobs, each half a second after the previous one started. Returns how long each job
 /// waited.
 fn waits_of_small_jobs(world: &mut World, host: HostIx, jobs: usize) -> Vec<Duration> {

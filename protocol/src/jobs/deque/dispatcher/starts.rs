@@ -186,6 +186,7 @@ impl Dispatcher {
     pub(super) fn report(&mut self, now: Instant, report: ExecutorReport) {
         match report {
             ExecutorReport::Credit { more, left, pace } => {
+                self.deque.share_unused(pace.unused.saturating_sub(self.pace.unused));
                 self.pace = pace;
                 self.deque.set_slots(pace.slots);
                 if self.config.capacity > 0 {
