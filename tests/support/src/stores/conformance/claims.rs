@@ -89,6 +89,16 @@ pub(super) async fn claimed_job_has_every_field_that_it_was_inserted_with(t: Sub
     let mut claimed = claim_due(&t.store, &a, 2).await;
     claimed.sort_by_key(|job| job.spec.id);
     assert_eq!((&*claimed[0].spec, &*claimed[1].spec), (&full, &patient));
+
+    // PostgreSQL has a separate statement for a single job that can start at once.
+    let terms =
+        Terms { at_most_once: false, unique: None, expires: None, serial: None, ..full.terms };
+    let plain = JobSpec { id: id(3), due: Due::AtOnce, terms, ..full };
+    let job = NewJob { claim: true, ..unclaimed(plain.clone(), "a") };
+    assert!(job.is_immediate(&a.node));
+    insert(&t.store, &a, vec![job]).await;
+    ask(&t.store, Release { owner: a.clone(), claims: vec![claim(3, 1)] }).await.unwrap();
+    assert_eq!(*claim_due(&t.store, &a, 1).await[0].spec, plain);
 }
 
 pub(super) async fn claim_takes_no_more_jobs_than_requested(t: Subject) {
