@@ -152,7 +152,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
     // An upgrade keeps these obsolete objects, because statements and views may refer to them.
     let retired = "
-        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname ~ '^enqueue_v[0-9]+$'
+        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'
         UNION ALL SELECT 'DROP TYPE ' || oid::regclass || ' CASCADE;' FROM pg_class WHERE relname ~ '_before_migration$'";
     SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();

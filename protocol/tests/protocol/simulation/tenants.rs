@@ -187,7 +187,7 @@ fn flood_that_the_store_limits_leaves_slots_to_longer_jobs() {
         let case = format!("jobs of {length_ms} ms at host {host}: {long:.3} and {short:.3}");
         println!("{case}");
         assert!(runs(&world, "short").len() < 4_000, "the flood has ended: {case}");
-        assert!(long >= 0.25 && short > 0.0, "{case}");
+        assert!(long >= 0.3 && short > 0.0, "{case}");
     }
 }
 
