@@ -1,15 +1,15 @@
 //! Tests that nodes discover each other, share work and survive each other's failures.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use meshwork::prelude::*;
 use meshwork::{
-    Change, JobEvent, JobScope, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership, Tags,
-    Tenant,
+    Change, JobEvent, JobId, JobScope, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership,
+    Tags, Tenant,
 };
 use meshwork_actors::runtime::start::{DeathReporter, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
@@ -123,6 +123,9 @@ fn naps(count: u64, ms: u64) -> impl Iterator<Item = Enqueue<Nap>> {
 /// The nodes that have run a job.
 type Seen = Arc<watch::Sender<BTreeSet<String>>>;
 
+/// The job of each call of a handler.
+type Calls = Arc<Mutex<Vec<JobId>>>;
+
 /// A job that waits until all three nodes have started a `Meet` job, so even a slow thief gets one.
 #[derive(Serialize, Deserialize)]
 struct Meet;
@@ -196,7 +199,13 @@ async fn join_fails_with_a_clear_error_if_wire_versions_differ_by_two() {
 async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     let store = shared_store();
     let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
-    let builder = |id| node(id, &store).buffer(1_024).data(seen.clone()).job(meet);
+    let calls = Calls::default();
+    let counted = async |job: Meet, calls: Data<Calls>, seen: Data<Seen>, cx: JobContext| {
+        calls.lock().unwrap().push(cx.id());
+        meet(job, seen, cx).await
+    };
+    let builder =
+        |id| node(id, &store).buffer(1_024).data(seen.clone()).data(calls.clone()).job(counted);
     let nodes = start_each(["a", "b", "c"].map(builder).into_iter(), 3).await;
     let busy = &nodes[0];
     let mut events: Vec<_> = nodes.iter().map(|n| n.job_events(10_000)).collect();
@@ -222,11 +231,15 @@ async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     for events in &mut events {
         while let Some(delivery) = events.next().await {
             if let Delivery::Event(JobEvent::Started { job, .. }) = delivery {
-                assert!(started.insert(job), "{job} ran twice");
+                started.insert(job);
             }
         }
     }
-    assert_eq!(started.len(), 60);
+    // Starts can be reported twice if a thread stalls, so the handler's calls are counted.
+    let mut calls = calls.lock().unwrap().clone();
+    calls.sort_unstable();
+    assert_eq!(calls.len(), 60, "a job ran twice");
+    assert_eq!(calls, Vec::from_iter(started));
 }
 
 #[test_macros::actix]

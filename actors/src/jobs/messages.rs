@@ -344,6 +344,9 @@ pub type SubscribeJobs = Subscribe<JobEvent, MetricsSnapshot>;
 #[non_exhaustive]
 pub enum JobEvent {
     /// An attempt has started, and the start is committed to the store.
+    ///
+    /// If the attempt's thread is blocked before the handler is called, the attempt can move to
+    /// another node. That node then reports the start again.
     Started {
         /// The id of the job.
         job: JobId,

@@ -149,6 +149,11 @@ impl NodeGates {
         !self.handlers.closed.contains(handler)
     }
 
+    /// Whether any handler or queue is at its limit. Tenants share these limits.
+    pub fn is_any_shared_closed(&self) -> bool {
+        !self.handlers.closed.is_empty() || !self.queues.closed.is_empty()
+    }
+
     /// Whether the store may hold jobs of the tenant that are waiting for its gate to open.
     pub fn is_awaited(&self, tenant: &Tenant) -> bool {
         self.tenants.gates.get(tenant).is_some_and(|gate| gate.awaited.is_some())

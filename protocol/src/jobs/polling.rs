@@ -131,8 +131,10 @@ struct DueChecks {
     quiet_until: Instant,
     /// Whether no delayed job has been reported since the last check was sent.
     is_fresh: bool,
-    /// Whether the last check was a poll, rather than a follow-up to a short claim.
+    /// Whether the last check was a poll, which looks for tenants that wait in the store.
     is_poll: bool,
+    /// The earliest time of the next poll after a short claim.
+    poll_from: Instant,
     /// Whether the last claim was sent for a job of a reported priority, but returned only jobs of
     /// lower priorities.
     has_missed: bool,
@@ -443,6 +445,16 @@ impl ClaimPoller {
         let checks = now >= self.checks.quiet_until && self.window.is_none();
         self.checks.is_fresh |= checks;
         checks
+    }
+
+    /// Returns `true` if a poll has to follow a short claim that skipped a handler or queue. Only a
+    /// poll shows which tenants have jobs there. At most one is sent per poll interval.
+    pub(crate) fn poll_after_claim(&mut self, now: Instant) -> bool {
+        let polls = now >= self.checks.poll_from;
+        if polls {
+            (self.checks.is_poll, self.checks.poll_from) = (true, now + self.interval);
+        }
+        polls
     }
 
     fn invalidate_check(&mut self) {

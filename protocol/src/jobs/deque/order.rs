@@ -26,14 +26,15 @@
 //! job that the mesh should run next: highest priority first, then round-robin among tenants,
 //! oldest first. It never takes pinned jobs, or jobs whose handler or queue the thief lacks.
 //!
-//! Every operation costs O(log n), plus one step for each limited handler that has queued jobs.
-//! Skipped jobs cost nothing. A steal also costs one step per tenant, and skips the jobs that the
-//! thief cannot run.
+//! Every operation costs O(log n), plus one step for each limited handler that has queued jobs, and
+//! for each blocked tenant in [`LimitedBacklogs`]. Skipped jobs cost nothing. A steal also costs one
+//! step per tenant, and skips the jobs that the thief cannot run.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use super::limited_backlogs::LimitedBacklogs;
 use super::pause::DequePause;
 use super::tenants::{
     CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
@@ -95,6 +96,9 @@ pub struct Deque {
     gates: NodeGates,
     shares: Shares,
     pause: DequePause,
+    /// The priority for a pause that waits for a limit to clear. See [`Self::make_way`].
+    owed_pause: Option<i16>,
+    limited_backlogs: LimitedBacklogs,
     /// The tenants that are deferred so that some slots stay free for other tenants.
     crowding: SortedSet<Tenant>,
     /// The number of consecutive pops that overtook the oldest job.
@@ -119,6 +123,8 @@ impl Deque {
             gates: NodeGates::new(sharing),
             shares: Shares::default(),
             pause: DequePause::default(),
+            owed_pause: None,
+            limited_backlogs: LimitedBacklogs::default(),
             crowding: SortedSet::new(),
             overtaking: 0,
         }
@@ -325,7 +331,17 @@ impl Deque {
     /// case, [`Self::take_awaited`] reports when the limit clears.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
         let by_queue = self.gates.await_queue(job.terms.queue.as_ref(), job.priority);
-        if !by_queue && self.gates.is_open_for(&job.handler) {
+        let limited = self.limited(job);
+        let is_open = limited.is_open(&self.gates);
+        if !self.shares.has_stored(&job.tenant) {
+            self.limited_backlogs.set(&job.tenant, limited);
+        }
+        let is_remembered = self.limited_backlogs.stored(&job.tenant);
+        if is_remembered {
+            // The tenant may not have had a job on this node yet.
+            self.shares.admit(&job.tenant, self.gates.weight(&job.tenant));
+        }
+        if is_open || is_remembered {
             self.shares.set_stored(&job.tenant, Some(job.priority));
         }
         self.gates.await_opening(&job.tenant, &job.handler, job.priority) || by_queue
@@ -338,6 +354,7 @@ impl Deque {
 
     /// See [`NodeGates::begin_claim`].
     pub fn begin_claim(&mut self) -> ClaimFilter {
+        self.limited_backlogs.begin_claim(&self.gates, |tenant| self.shares.has_stored(tenant));
         self.gates.begin_claim()
     }
 
@@ -351,7 +368,9 @@ impl Deque {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
         if self.pause.deadline().is_some_and(|at| at <= now) {
-            self.shares.claimed(&[], |tenant| self.pause.includes(tenant));
+            self.shares.claimed(&[], |tenant| {
+                self.pause.includes(tenant) || self.limited_backlogs.is_blocked(tenant, &self.gates)
+            });
             self.end_pause(now);
         }
         self.follow_gates();
@@ -368,6 +387,11 @@ impl Deque {
             self.leave_room(&tenant.clone());
         }
         self.pause_for_stored_tenant(now);
+        if let Some(priority) =
+            self.owed_pause.take_if(|_| self.tenants.next(&self.gates).is_some())
+        {
+            self.begin_pause(now, priority);
+        }
     }
 
     /// Whether another job of the tenant would take a slot that is kept for other tenants. A tenant
@@ -388,7 +412,7 @@ impl Deque {
     /// lag too far behind.
     fn pause_for_stored_tenant(&mut self, now: Instant) {
         while !self.is_paused()
-            && let Some((tenant, limit, priority)) = self.shares.awaited()
+            && let Some((tenant, limit, priority)) = self.most_awaited()
         {
             if !self.gates.is_open_to(tenant) {
                 self.shares.set_stored(&tenant.clone(), None);
@@ -405,9 +429,15 @@ impl Deque {
         }
     }
 
+    /// Returns the first of [`Shares::awaited`] whose handler and queue are below their limits.
+    fn most_awaited(&self) -> Option<(&Tenant, u128, i16)> {
+        let is_blocked = |tenant| self.limited_backlogs.is_blocked(tenant, &self.gates);
+        self.shares.awaited().find(|(tenant, ..)| !is_blocked(tenant))
+    }
+
     /// Pauses the deque for one claim if a poll of the store has found jobs of a tenant that has
     /// none in the deque. `tenants` lists the first few tenants with jobs of `priority` in the
-    /// store.
+    /// store. If all queued jobs are at a limit, the pause begins when one of them could start.
     pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
         // A paused deque still keeps one job per tenant, so pausing frees no room if there are too
@@ -415,7 +445,14 @@ impl Deque {
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
         if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
             self.begin_pause(now, priority);
+            self.owed_pause =
+                (!self.is_paused() && self.waits_for_shared_limit()).then_some(priority);
         }
+    }
+
+    /// Whether queued jobs may be waiting for a handler or queue that is at its limit.
+    pub fn waits_for_shared_limit(&self) -> bool {
+        self.gates.is_any_shared_closed() && self.startable() < self.len()
     }
 
     /// Returns `true` if the deque is paused until a claim is answered.
@@ -433,6 +470,7 @@ impl Deque {
         for spec in jobs.iter().map(|job| &job.spec) {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
+            self.limited_backlogs.set(&spec.tenant, self.limited(spec));
         }
         let rounds = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
         let most = counts.iter().map(|(tenant, (count, _))| rounds(tenant, *count)).max();
@@ -444,7 +482,9 @@ impl Deque {
         });
         let tenants: Vec<_> = tenants.collect();
         self.shares.advance(now);
-        self.shares.claimed(&tenants, |tenant| self.pause.includes(tenant));
+        self.shares.claimed(&tenants, |tenant| {
+            self.pause.includes(tenant) || self.limited_backlogs.was_missed(tenant)
+        });
         self.end_pause(now);
         // The first and the last round may be partial.
         most > Some(2)
@@ -452,8 +492,11 @@ impl Deque {
 
     /// Records that the claim that was sent at `asked_at` returned fewer jobs than requested.
     pub fn drained(&mut self, now: Instant, asked_at: Instant) {
-        let (gates, pause) = (&self.gates, &self.pause);
-        self.shares.drained(|tenant| !gates.is_open_to(tenant) || pause.covered(tenant, asked_at));
+        self.shares.drained(|tenant| {
+            !self.gates.is_open_to(tenant)
+                || self.pause.covered(tenant, asked_at)
+                || self.limited_backlogs.was_missed(tenant)
+        });
         self.end_pause(now);
     }
 

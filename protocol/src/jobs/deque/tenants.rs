@@ -47,9 +47,12 @@ pub(super) struct Limited {
     pub(super) queue: Option<Option<QueueName>>,
 }
 
-fn may_begin(gates: &NodeGates, of: &Limited) -> bool {
-    of.handler.as_ref().is_none_or(|handler| gates.is_open_for(handler))
-        && of.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
+impl Limited {
+    /// Whether the handler and the queue are both below their limits.
+    pub(super) fn is_open(&self, gates: &NodeGates) -> bool {
+        self.handler.as_ref().is_none_or(|handler| gates.is_open_for(handler))
+            && self.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
+    }
 }
 
 /// A tenant's jobs that are under the same handler and queue limits. Never empty.
@@ -106,7 +109,7 @@ impl TenantJobs {
     }
 
     fn open<'a>(&'a self, gates: &'a NodeGates) -> impl Iterator<Item = &'a TenantSubqueue> {
-        self.queues.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, queue)| queue)
+        self.queues.iter().filter(|(of, _)| of.is_open(gates)).map(|(_, queue)| queue)
     }
 
     /// Returns the highest priority of the jobs that may start.
@@ -213,7 +216,7 @@ pub(super) struct TenantIndex {
 
 impl TenantIndex {
     fn open<'a>(&'a self, gates: &'a NodeGates) -> impl Iterator<Item = &'a Rotation> {
-        self.rotations.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, rotation)| rotation)
+        self.rotations.iter().filter(|(of, _)| of.is_open(gates)).map(|(_, rotation)| rotation)
     }
 
     /// Returns the tenant that is next, and its jobs.

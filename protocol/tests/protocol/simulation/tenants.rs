@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::{Sharing, TenantOptions, TenantOptionsMap};
+use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{
@@ -151,12 +151,23 @@ fn slot_time_is_shared_by_weight() {
     assert_shared(NODE, 24_000, &[("a", 1, 900), ("b", 2, 400), ("c", 1, 100), ("d", 4, 300)]);
 }
 
+/// Returns settings that let two jobs run at once, by a cap on their queue or a limit on their
+/// handler.
+fn with_two_permits(is_queue: bool, weight_of_a: u32) -> Sharing {
+    let mut sharing = with_options([("a", TenantOptions::new().weight(weight_of_a))]);
+    if is_queue {
+        sharing.queues.insert(None, 2);
+    } else {
+        let limits = Limits { concurrency: Some(2), rate: None };
+        sharing.handlers.insert("common".parse().expect("a valid name"), limits);
+    }
+    sharing
+}
+
 #[test]
 fn queued_jobs_share_the_slots_of_a_capped_queue_by_weight() {
     for (weight, length_ms) in [(1, 400), (3, 200)] {
-        let mut sharing = with_options([("a", TenantOptions::new().weight(weight))]);
-        sharing.queues.insert(None, 2);
-        let mut world = mesh(1, sharing);
+        let mut world = mesh(1, with_two_permits(true, weight));
         for _ in 0..24 {
             submit(&mut world, NODE, "a", length_ms);
             submit(&mut world, NODE, "b", 200);
@@ -167,6 +178,67 @@ fn queued_jobs_share_the_slots_of_a_capped_queue_by_weight() {
         let [a, b] = ["a", "b"].map(|tenant| used(&world, tenant, from, world.now()));
         let error = a / (a + b) * f64::from(weight + 1) / f64::from(weight) - 1.0;
         assert!(error.abs() <= 0.1, "weight {weight}, jobs of {length_ms} ms: {a:.3} and {b:.3}");
+    }
+}
+
+#[test]
+fn stored_backlogs_share_a_limit_of_the_node_by_weight() {
+    for (is_queue, host) in [(true, NODE), (false, OUTSIDE)] {
+        for (weight, a_ms, b_ms) in [(1, 300, 20), (1, 20, 300), (3, 200, 200)] {
+            let mut world = mesh(1, with_two_permits(is_queue, weight));
+            flood(&mut world, host, "a", a_ms, 20_000 / a_ms + 30);
+            flood(&mut world, host, "b", b_ms, 16_000 / b_ms + 30);
+            world.run_for(ms(3_000));
+            let from = world.now();
+            world.run_for(ms(9_000));
+            let [a, b] = ["a", "b"].map(|tenant| used(&world, tenant, from, world.now()));
+            let case = format!(
+                "queue: {is_queue}, host {host}, weight {weight}, {a_ms} and {b_ms} ms: {a:.3} and {b:.3}"
+            );
+            println!("{case}");
+            let error = a / (a + b) * f64::from(weight + 1) / f64::from(weight) - 1.0;
+            assert!(error.abs() <= 0.1 && a + b >= 0.9 * 2.0 / SLOTS as f64, "{case}");
+        }
+    }
+}
+
+#[test]
+fn new_tenant_does_not_wait_for_the_queued_jobs_under_a_limit() {
+    for (is_queue, host) in [(true, NODE), (false, NODE), (true, OUTSIDE), (false, OUTSIDE)] {
+        let mut world = mesh(1, with_two_permits(is_queue, 1));
+        flood(&mut world, NODE, "a", 1_000, 60);
+        world.run_for(ms(1_300));
+        let job = submit(&mut world, host, "b", 10);
+        let waited = wait_for(&mut world, job);
+        println!("queue: {is_queue}, host {host}: {waited:?}");
+        assert!(waited <= ms(3_000), "queue: {is_queue}, host {host}: {waited:?}");
+    }
+}
+
+#[test]
+fn backlog_at_a_limit_does_not_keep_other_tenants_from_the_free_slots() {
+    for (limited_ms, free_ms) in [(20, 50), (300, 50), (20, 300)] {
+        let mut world = mesh(0, with_two_permits(false, 1));
+        world.add("n1", &["10.0.0.1:7946"]);
+        world.deploy(NODE, &[JobKind::Common, JobKind::Rare]);
+        world.start(NODE);
+        world.run_for(ms(3_000));
+        flood(&mut world, OUTSIDE, "a", limited_ms, 12_000 / limited_ms + 30);
+        for _ in 0..44_000 / free_ms {
+            let play = AttemptScript { attempts: vec![(ms(free_ms), AttemptAction::Succeed)] };
+            let tenant = "b".parse().expect("a valid name");
+            world.submit(
+                OUTSIDE,
+                JobPlan { play, tenant, kind: JobKind::Rare, ..JobPlan::default() },
+            );
+        }
+        world.run_for(ms(2_000));
+        let from = world.now();
+        world.run_for(ms(3_000));
+        let [a, b] = ["a", "b"].map(|tenant| used(&world, tenant, from, world.now()));
+        let case = format!("jobs of {limited_ms} and {free_ms} ms: {a:.3} and {b:.3}");
+        println!("{case}");
+        assert!(a > 0.0 && a + b >= 0.95, "{case}");
     }
 }
 

@@ -334,7 +334,8 @@ impl Dispatcher {
         if is_empty {
             self.spilled.keep(claim.sent_at, |of| self.deque.was_skipped(of, claim.sent_at));
             self.deque.drained(now, claim.sent_at);
-            if self.poller.check_after_claim(now) {
+            let polls = self.deque.waits_for_shared_limit() && self.poller.poll_after_claim(now);
+            if self.poller.check_after_claim(now) || polls {
                 self.check_due();
             }
         }

@@ -1,0 +1,58 @@
+//! Remembers which tenants' backlogs in the store are under a per-node handler or queue limit.
+//!
+//! A claim skips the handlers and queues that are at their limits. It then returns no jobs of such a
+//! tenant, although the store still has them. If the deque concluded that the backlog is gone, it
+//! would never pause for the tenant, and the tenants under the limit would not share it by weight.
+//!
+//! A backlog is assumed to be under the limits of its last claimed job, or else of its first job.
+//! It is *blocked* while one of those limits is reached.
+
+use super::tenants::Limited;
+use crate::fair::NodeGates;
+use crate::id::Tenant;
+use crate::sorted::{SortedMap, SortedSet};
+
+/// The most tenants that are remembered. Each blocked one adds a step to every start of a job.
+const LIMITED_BACKLOGS_MAX: usize = 32;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LimitedBacklogs {
+    limits: SortedMap<Tenant, Limited>,
+    /// The tenants that were blocked when the last claim was sent, or have stored a job since.
+    missed: SortedSet<Tenant>,
+}
+
+impl LimitedBacklogs {
+    /// Sets the limits of the tenant's backlog. A backlog without limits is forgotten.
+    pub(super) fn set(&mut self, tenant: &Tenant, limited: Limited) {
+        self.limits.remove(tenant);
+        if limited != Limited::default() && self.limits.len() < LIMITED_BACKLOGS_MAX {
+            self.limits.insert(tenant.clone(), limited);
+        }
+    }
+
+    /// Records that the node has left a job in the store, which a claim in flight may miss. Returns
+    /// `true` if the tenant is remembered.
+    pub(super) fn stored(&mut self, tenant: &Tenant) -> bool {
+        let is_remembered = self.limits.contains_key(tenant);
+        self.missed.extend(is_remembered.then(|| tenant.clone()));
+        is_remembered
+    }
+
+    /// Records whose backlogs the next claim skips, and forgets the tenants that have none.
+    pub(super) fn begin_claim(&mut self, gates: &NodeGates, has_backlog: impl Fn(&Tenant) -> bool) {
+        self.limits.retain(|tenant, _| has_backlog(tenant));
+        let blocked = self.limits.iter().filter(|(_, limited)| !limited.is_open(gates));
+        self.missed = blocked.map(|(tenant, _)| tenant.clone()).collect();
+    }
+
+    /// Whether the last claim may have missed the tenant's backlog.
+    pub(super) fn was_missed(&self, tenant: &Tenant) -> bool {
+        self.missed.contains(tenant)
+    }
+
+    /// Whether a claim that is sent now would skip the tenant's backlog.
+    pub(super) fn is_blocked(&self, tenant: &Tenant, gates: &NodeGates) -> bool {
+        self.limits.get(tenant).is_some_and(|limited| !limited.is_open(gates))
+    }
+}
