@@ -1,4 +1,4 @@
-//! The dashboard in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
+//! The dashboard in headless Chromium.
 
 mod access;
 mod actors;

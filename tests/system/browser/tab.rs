@@ -258,13 +258,17 @@ impl Tab {
         self.page.emulate_media_features(vec![feature]).await.unwrap();
     }
 
+    /// Waits for the next frame, and saves it if `MESHWORK_SCREENSHOTS` is set.
     pub(crate) async fn screenshot(&self, name: &str) {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("screenshots");
-        std::fs::create_dir_all(&folder).unwrap();
         self.value(
             "scrollTo(0, 0), document.activeElement.blur(), new Promise(requestAnimationFrame)",
         )
         .await;
+        if std::env::var_os("MESHWORK_SCREENSHOTS").is_none() {
+            return;
+        }
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("screenshots");
+        std::fs::create_dir_all(&folder).unwrap();
         let path = folder.join(format!("{name}.png"));
         self.page.save_screenshot(ScreenshotParams::default(), path).await.unwrap();
     }

@@ -177,7 +177,16 @@ impl Drop for Subject {
 }
 
 /// The PostgreSQL server that this test binary uses.
-pub static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
+///
+/// It holds hundreds of databases, so it skips work that it would repeat for each: autovacuum's
+/// visit every minute, and the check of each function that a migration creates. Tests with their
+/// own servers keep both.
+pub static SERVER: LazyLock<Server> = LazyLock::new(|| {
+    let server = Server::start(false);
+    #[cfg(unix)]
+    server.set(&[("autovacuum_naptime", "1d"), ("check_function_bodies", "off")]);
+    server
+});
 
 /// Drops a database of [`SERVER`]. A full run would otherwise leave gigabytes to write and delete.
 struct DatabaseGuard(String);
