@@ -447,8 +447,8 @@ impl ClaimPoller {
         checks
     }
 
-    /// Returns `true` if a poll has to follow a short claim that skipped a handler or queue. Only a
-    /// poll shows which tenants have jobs there. At most one is sent per poll interval.
+    /// Returns `true` if a poll has to follow a short claim while a handler or queue is at its limit.
+    /// Only a poll shows which tenants have jobs there. At most one is sent per poll interval.
     pub(crate) fn poll_after_claim(&mut self, now: Instant) -> bool {
         let polls = now >= self.checks.poll_from;
         if polls {

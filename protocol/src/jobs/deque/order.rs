@@ -387,9 +387,8 @@ impl Deque {
             self.leave_room(&tenant.clone());
         }
         self.pause_for_stored_tenant(now);
-        if let Some(priority) =
-            self.owed_pause.take_if(|_| self.tenants.next(&self.gates).is_some())
-        {
+        let can_pause = |_: &mut i16| self.tenants.may_start_limited(&self.gates);
+        if let Some(priority) = self.owed_pause.take_if(can_pause) {
             self.begin_pause(now, priority);
         }
     }
@@ -437,16 +436,18 @@ impl Deque {
 
     /// Pauses the deque for one claim if a poll of the store has found jobs of a tenant that has
     /// none in the deque. `tenants` lists the first few tenants with jobs of `priority` in the
-    /// store. If all queued jobs are at a limit, the pause begins when one of them could start.
+    /// store. If queued jobs wait for a handler's or queue's limit, the claim would skip the
+    /// tenant's jobs under that limit. The deque therefore pauses again when the limit clears.
     pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
         // A paused deque still keeps one job per tenant, so pausing frees no room if there are too
         // many tenants.
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
-        if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
+        let has_absent = tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent);
+        let pauses = can_make_room && has_absent;
+        self.owed_pause = (pauses && self.waits_for_shared_limit()).then_some(priority);
+        if pauses {
             self.begin_pause(now, priority);
-            self.owed_pause =
-                (!self.is_paused() && self.waits_for_shared_limit()).then_some(priority);
         }
     }
 
@@ -500,7 +501,7 @@ impl Deque {
         self.end_pause(now);
     }
 
-    /// Whether a claim that was sent at `asked_at` may have skipped the tenant.
+    /// Whether a claim that was sent at `asked_at` may have skipped all jobs of the tenant.
     pub fn was_skipped(&self, tenant: &Tenant, asked_at: Instant) -> bool {
         !self.gates.is_open_to(tenant) || self.pause.covered(tenant, asked_at)
     }

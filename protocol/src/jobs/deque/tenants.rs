@@ -225,6 +225,11 @@ impl TenantIndex {
         self.by_tenant.get_key_value(tenant)
     }
 
+    /// Whether a job that is under a handler's or queue's limit may start.
+    pub(super) fn may_start_limited(&self, gates: &NodeGates) -> bool {
+        self.rotations.keys().any(|of| *of != Limited::default() && of.is_open(gates))
+    }
+
     /// Returns the oldest job that may start.
     pub(super) fn oldest(&self, gates: &NodeGates) -> Option<DequeLocation> {
         let (age, tenant) =

@@ -202,35 +202,49 @@ fn stored_backlogs_share_a_limit_of_the_node_by_weight() {
     }
 }
 
+/// Returns a mesh whose one node runs `Common` jobs two at a time, and `Rare` jobs without a limit.
+fn mesh_with_one_limited_handler() -> World {
+    let mut world = mesh(0, with_two_permits(false, 1));
+    world.add("n1", &["10.0.0.1:7946"]);
+    world.deploy(NODE, &[JobKind::Common, JobKind::Rare]);
+    world.start(NODE);
+    world.run_for(ms(3_000));
+    world
+}
+
+fn submit_unlimited(world: &mut World, tenant: &str, length_ms: u64) {
+    let play = AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] };
+    let tenant = tenant.parse().expect("a valid name");
+    world.submit(OUTSIDE, JobPlan { play, tenant, kind: JobKind::Rare, ..JobPlan::default() });
+}
+
 #[test]
 fn new_tenant_does_not_wait_for_the_queued_jobs_under_a_limit() {
-    for (is_queue, host) in [(true, NODE), (false, NODE), (true, OUTSIDE), (false, OUTSIDE)] {
-        let mut world = mesh(1, with_two_permits(is_queue, 1));
-        flood(&mut world, NODE, "a", 1_000, 60);
-        world.run_for(ms(1_300));
-        let job = submit(&mut world, host, "b", 10);
-        let waited = wait_for(&mut world, job);
-        println!("queue: {is_queue}, host {host}: {waited:?}");
-        assert!(waited <= ms(3_000), "queue: {is_queue}, host {host}: {waited:?}");
+    for host in [NODE, OUTSIDE] {
+        let capped = mesh(1, with_two_permits(true, 1));
+        let limited = mesh_with_one_limited_handler;
+        for (mut world, has_trickle) in [(capped, false), (limited(), false), (limited(), true)] {
+            flood(&mut world, NODE, "a", 1_000, 60);
+            world.run_for(ms(1_300));
+            submit(&mut world, host, "b", 10);
+            for _ in 0..60 {
+                if has_trickle {
+                    submit_unlimited(&mut world, "c", 10);
+                }
+                world.run_for(ms(50));
+            }
+            assert_eq!(runs(&world, "b").len(), 1, "host {host}, trickle: {has_trickle}");
+        }
     }
 }
 
 #[test]
 fn backlog_at_a_limit_does_not_keep_other_tenants_from_the_free_slots() {
     for (limited_ms, free_ms) in [(20, 50), (300, 50), (20, 300)] {
-        let mut world = mesh(0, with_two_permits(false, 1));
-        world.add("n1", &["10.0.0.1:7946"]);
-        world.deploy(NODE, &[JobKind::Common, JobKind::Rare]);
-        world.start(NODE);
-        world.run_for(ms(3_000));
+        let mut world = mesh_with_one_limited_handler();
         flood(&mut world, OUTSIDE, "a", limited_ms, 12_000 / limited_ms + 30);
         for _ in 0..44_000 / free_ms {
-            let play = AttemptScript { attempts: vec![(ms(free_ms), AttemptAction::Succeed)] };
-            let tenant = "b".parse().expect("a valid name");
-            world.submit(
-                OUTSIDE,
-                JobPlan { play, tenant, kind: JobKind::Rare, ..JobPlan::default() },
-            );
+            submit_unlimited(&mut world, "b", free_ms);
         }
         world.run_for(ms(2_000));
         let from = world.now();
