@@ -175,7 +175,7 @@ impl SerialChunks {
         // behind it.
         let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
         let (_, next) = store
-            .read_turn
+            .read_chunk
             .call_for(
                 Some(own.tenant.clone()),
                 ReadSerialChunk { max, ..ReadSerialChunk::state(key) },
@@ -217,7 +217,7 @@ impl SerialChunks {
             ..CommitSerialChunk::default()
         };
         let Ok(Committed::Done { skipped }) =
-            call_for_tenant(&store.commit_turn, Some(&own.tenant), commit).await
+            call_for_tenant(&store.commit_chunk, Some(&own.tenant), commit).await
         else {
             return first;
         };

@@ -243,7 +243,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         await_singletons: w.recipient("Drain", &unstarted.singletons),
         leave: w.recipient("Drain", &unstarted.membership.members),
         release: w.given("Drain", STORE, &store.release),
-        declare_lease_end: w.given("Drain", STORE, &store.foretell),
+        declare_lease_end: w.given("Drain", STORE, &store.declare_lease_end),
         retire: w.given("Drain", STORE, &store.retire),
         close: w.given("Drain", STORE, &store.close),
         identity: w.writes("Drain", &shared.identity),

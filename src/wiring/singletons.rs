@@ -51,8 +51,8 @@ impl Singletons {
         let Self { definitions, crash_budget, extensions, shutdown } = self;
         let identity = w.reads(ROUTER, &shared.identity);
         let store = StoreRecipients {
-            read: w.given(ROUTER, STORE, &store.read_turn),
-            commit: w.given(ROUTER, STORE, &store.commit_turn),
+            read: w.given(ROUTER, STORE, &store.read_chunk),
+            commit: w.given(ROUTER, STORE, &store.commit_chunk),
             lease_of: w.given(ROUTER, STORE, &store.lease_of),
         };
         let hosts =

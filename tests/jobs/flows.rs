@@ -662,7 +662,8 @@ impl actix::Handler<Call<ReadAncestry>> for FlakyAncestry {
 /// its result does not survive a JSON round trip.
 async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
-    store.kin = StoreRecipient::through(actix::Actor::start(FlakyAncestry(store.clone(), errors)));
+    store.ancestry =
+        StoreRecipient::through(actix::Actor::start(FlakyAncestry(store.clone(), errors)));
     let calls = Log::default();
     let parent = node("a", &calls, move |cx: JobContext| async move {
         let child = Enqueue::new(&Divide(0.0)).max_attempts(attempts);

@@ -28,7 +28,9 @@ const RESULT_CHECK_BACKOFF: Duration = Duration::from_millis(500);
 
 async fn read(cx: &JobContext, job: JobId) -> StoreResult<Ancestry> {
     match cx.0.extensions.get::<StepStore>().as_deref() {
-        Some(StepStore::Node(store)) => call_with_retries(&store.kin, ReadAncestry { job }).await,
+        Some(StepStore::Node(store)) => {
+            call_with_retries(&store.ancestry, ReadAncestry { job }).await
+        }
         _ => Ok(Ancestry::default()),
     }
 }

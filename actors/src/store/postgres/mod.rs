@@ -189,7 +189,7 @@ impl PostgresStore {
         handle.renew = lease_handle.renew.clone();
         handle.leases = lease_handle.leases.clone();
         handle.reap = lease_handle.reap.clone();
-        handle.foretell = lease_handle.foretell.clone();
+        handle.declare_lease_end = lease_handle.declare_lease_end.clone();
         (handle, running)
     }
 

@@ -21,7 +21,7 @@ const PAUSE: &str = "
 const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
 /// Nudges all nodes. The nudge carries the lowest priority, so that no node releases claimed jobs
 /// to make room before it knows which jobs are waiting.
-pub(crate) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
+pub(crate) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', '{JOBS_DUE}')";
 
 impl Task for SetPaused {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {

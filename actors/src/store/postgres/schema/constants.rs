@@ -61,6 +61,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // free permit.
         "PARKED" => &9,
 
+        // The notification which tells nodes that jobs of an unknown priority are due now.
+        "JOBS_DUE" => &"sql -32768 0",
+
         // Bounds on the parcels that unlinked nodes send through the store.
         "PARCEL_KEPT_MS" => &PARCEL_KEPT_MS,
         "PARCEL_RETURN_MS" => &PARCEL_RETURN_MS,

@@ -263,7 +263,7 @@ BEGIN
         DELETE FROM meshwork.holds h WHERE h.flow = of_flow;
         PERFORM meshwork.advance_keys(ARRAY[hold.tenant], ARRAY[hold.serial_key], NULL, NULL) WHERE it.id IS NULL;
         -- The node of the last compensation may not have the handler of the key's next job.
-        PERFORM pg_notify('meshwork', 'sql -32768 0') WHERE it.state IS DISTINCT FROM {SUCCEEDED};
+        PERFORM pg_notify('meshwork', '{JOBS_DUE}') WHERE it.state IS DISTINCT FROM {SUCCEEDED};
     END IF;
     IF has_ended OR hold.flow IS NOT NULL THEN
         WITH over AS (DELETE FROM meshwork.undo_waits w WHERE uuid_send(w.job) = uuid_send(of_flow) RETURNING w.flow)

@@ -161,7 +161,7 @@ CREATE OR REPLACE FUNCTION meshwork.settle_soon(jobs uuid[], of_source text) RET
 BEGIN
     INSERT INTO meshwork.unsettled (job, source) SELECT DISTINCT unnest(jobs), of_source;
     -- An application's transaction can keep an expired job locked, and nodes must not spin on that.
-    PERFORM pg_notify('meshwork', 'sql -32768 0') FROM unnest(jobs) u(id), meshwork.clock() c
+    PERFORM pg_notify('meshwork', '{JOBS_DUE}') FROM unnest(jobs) u(id), meshwork.clock() c
     WHERE (SELECT meshwork.is_expired(s, c.unix_ms, c.steady_ms) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT TRUE LIMIT 1;
 END $$;
 

@@ -50,7 +50,7 @@ BEGIN
         PERFORM meshwork.supersede_signal(NEW.address, NEW.job);
     END IF;
     IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
-        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format('sql -32768 0 %s', hashint8(now_ms) & 65535));
+        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format('{JOBS_DUE} %s', hashint8(now_ms) & 65535));
     END IF;
     RETURN NULL;
 END $$;

@@ -295,7 +295,7 @@ BEGIN
         PERFORM meshwork.leave_unsettled(it.changed);
     END LOOP;
     IF is_urgent THEN
-        PERFORM pg_notify('meshwork', 'sql -32768 0');
+        PERFORM pg_notify('meshwork', '{JOBS_DUE}');
     END IF;
 END $$;
 

@@ -99,6 +99,6 @@ BEGIN
         has_more := has_more OR EXISTS (SELECT FROM meshwork.job_states s WHERE s.inherits IS NOT NULL AND s.handler = w.seq);
     END LOOP;
     IF has_more THEN
-        PERFORM meshwork.request_defaults(), pg_notify('meshwork', 'sql -32768 0');
+        PERFORM meshwork.request_defaults(), pg_notify('meshwork', '{JOBS_DUE}');
     END IF;
 END $$;

@@ -95,7 +95,7 @@ BEGIN
     END IF;
     IF has_more OR step.room <= 0 THEN
         -- The next claim does the rest.
-        PERFORM meshwork.leave_unsettled(step.failed), pg_notify('meshwork', 'sql -32768 0');
+        PERFORM meshwork.leave_unsettled(step.failed), pg_notify('meshwork', '{JOBS_DUE}');
     END IF;
     -- A process that freezes before its commit must not keep its slots for long.
     PERFORM set_config('idle_in_transaction_session_timeout', '1s', true);
