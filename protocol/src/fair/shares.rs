@@ -353,13 +353,12 @@ impl Shares {
         self.update(tenant, |account| account.stored = priority);
     }
 
-    /// Iterates over the tenants whose next job is in the store, from the one that lags most. Each
-    /// comes with the highest position that may be served before it, and its job's priority.
-    pub fn awaited(&self) -> impl Iterator<Item = (&Tenant, u128, i16)> {
-        self.index.awaited.iter().filter_map(|(at, tenant)| {
-            let limit = (self.unused + self.lag_max()).saturating_add_signed(*at);
-            Some((tenant, limit, self.accounts.get(tenant)?.stored?))
-        })
+    /// Among the tenants whose next job is in the store, returns the one that lags most. Also
+    /// returns the highest position that may be served before it, and its job's priority.
+    pub fn awaited(&self) -> Option<(&Tenant, u128, i16)> {
+        let (at, tenant) = self.index.awaited.first()?;
+        let limit = (self.unused + self.lag_max()).saturating_add_signed(*at);
+        Some((tenant, limit, self.accounts.get(tenant)?.stored?))
     }
 
     /// Returns `true` if the tenant has no queued job and is either idle, or runs only a few short

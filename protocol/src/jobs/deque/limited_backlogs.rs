@@ -9,10 +9,12 @@
 
 use super::tenants::Limited;
 use crate::fair::NodeGates;
+use crate::fair::bounds::TENANT_ACTIVE_FOR;
 use crate::id::Tenant;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Instant;
 
-/// The most tenants that are remembered. Each blocked one adds a step to every start of a job.
+/// The most tenants that are remembered. Each adds a step to every claim.
 const LIMITED_BACKLOGS_MAX: usize = 32;
 
 #[derive(Clone, Debug, Default)]
@@ -20,13 +22,17 @@ pub(super) struct LimitedBacklogs {
     limits: SortedMap<Tenant, Limited>,
     /// The tenants that were blocked when the last claim was sent, or have stored a job since.
     missed: SortedSet<Tenant>,
+    suspended_until: Option<Instant>,
 }
 
 impl LimitedBacklogs {
     /// Sets the limits of the tenant's backlog. A backlog without limits is forgotten.
     pub(super) fn set(&mut self, tenant: &Tenant, limited: Limited) {
         self.limits.remove(tenant);
-        if limited != Limited::default() && self.limits.len() < LIMITED_BACKLOGS_MAX {
+        if self.suspended_until.is_none()
+            && limited != Limited::default()
+            && self.limits.len() < LIMITED_BACKLOGS_MAX
+        {
             self.limits.insert(tenant.clone(), limited);
         }
     }
@@ -37,6 +43,18 @@ impl LimitedBacklogs {
         let is_remembered = self.limits.contains_key(tenant);
         self.missed.extend(is_remembered.then(|| tenant.clone()));
         is_remembered
+    }
+
+    /// Forgets all backlogs for a while, because a tenant has jobs both under and outside a limit.
+    ///
+    /// That tenant stays ahead through its other jobs. If the deque kept pausing for the backlogs
+    /// of others, the tenant's jobs under the limit would never start.
+    pub(super) fn suspend(&mut self, now: Instant) {
+        *self = Self { suspended_until: Some(now + TENANT_ACTIVE_FOR), ..Self::default() };
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.suspended_until.take_if(|until| *until <= now);
     }
 
     /// Records whose backlogs the next claim skips, and forgets the tenants that have none.

@@ -26,9 +26,9 @@
 //! job that the mesh should run next: highest priority first, then round-robin among tenants,
 //! oldest first. It never takes pinned jobs, or jobs whose handler or queue the thief lacks.
 //!
-//! Every operation costs O(log n), plus one step for each limited handler that has queued jobs, and
-//! for each blocked tenant in [`LimitedBacklogs`]. Skipped jobs cost nothing. A steal also costs one
-//! step per tenant, and skips the jobs that the thief cannot run.
+//! Every operation costs O(log n), plus one step for each limited handler that has queued jobs.
+//! Skipped jobs cost nothing. A steal also costs one step per tenant, and skips the jobs that the
+//! thief cannot run.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -262,6 +262,9 @@ impl Deque {
     pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_next: bool) {
         let spec = &job.spec;
         self.shares.start(spec.id, &spec.tenant, is_next);
+        if self.tenants.has_limited(&spec.tenant) && self.limited(spec) == Limited::default() {
+            self.limited_backlogs.suspend(now);
+        }
         self.gates.enter(now, &spec.tenant, &spec.handler);
         self.gates.enter_queue(now, spec.terms.queue.as_ref());
         self.leave_room(&spec.tenant);
@@ -367,6 +370,7 @@ impl Deque {
     /// Updates the per-node limits, the order of the tenants, and which tenants are deferred.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
+        self.limited_backlogs.handle_timeout(now);
         if self.pause.deadline().is_some_and(|at| at <= now) {
             self.shares.claimed(&[], |tenant| {
                 self.pause.includes(tenant) || self.limited_backlogs.is_blocked(tenant, &self.gates)
@@ -411,7 +415,7 @@ impl Deque {
     /// lag too far behind.
     fn pause_for_stored_tenant(&mut self, now: Instant) {
         while !self.is_paused()
-            && let Some((tenant, limit, priority)) = self.most_awaited()
+            && let Some((tenant, limit, priority)) = self.shares.awaited()
         {
             if !self.gates.is_open_to(tenant) {
                 self.shares.set_stored(&tenant.clone(), None);
@@ -421,17 +425,16 @@ impl Deque {
                 self.shares.position(next) > limit
                     && of_tenant.level(&self.gates).is_some_and(|level| level.0 <= priority)
             };
-            if self.tenants.next(&self.gates).is_some_and(is_ahead) {
-                self.begin_pause(now, priority);
+            if !self.tenants.next(&self.gates).is_some_and(is_ahead) {
+                return;
             }
-            return;
+            if !self.limited_backlogs.is_blocked(tenant, &self.gates) {
+                return self.begin_pause(now, priority);
+            }
+            // The tenant lags behind jobs that are not under its limit. If it kept that lag, it
+            // would take the whole limit from the tenants that also have such jobs.
+            self.shares.set_stored(&tenant.clone(), None);
         }
-    }
-
-    /// Returns the first of [`Shares::awaited`] whose handler and queue are below their limits.
-    fn most_awaited(&self) -> Option<(&Tenant, u128, i16)> {
-        let is_blocked = |tenant| self.limited_backlogs.is_blocked(tenant, &self.gates);
-        self.shares.awaited().find(|(tenant, ..)| !is_blocked(tenant))
     }
 
     /// Pauses the deque for one claim if a poll of the store has found jobs of a tenant that has

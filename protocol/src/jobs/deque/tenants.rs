@@ -225,6 +225,13 @@ impl TenantIndex {
         self.by_tenant.get_key_value(tenant)
     }
 
+    /// Whether the tenant has a queued job under a handler's or queue's limit.
+    pub(super) fn has_limited(&self, tenant: &Tenant) -> bool {
+        // The jobs without limits sort first.
+        let last = self.by_tenant.get(tenant).and_then(|jobs| jobs.queues.keys().next_back());
+        last.is_some_and(|of| *of != Limited::default())
+    }
+
     /// Whether a job that is under a handler's or queue's limit may start.
     pub(super) fn may_start_limited(&self, gates: &NodeGates) -> bool {
         self.rotations.keys().any(|of| *of != Limited::default() && of.is_open(gates))

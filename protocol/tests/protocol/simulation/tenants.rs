@@ -239,6 +239,20 @@ fn new_tenant_does_not_wait_for_the_queued_jobs_under_a_limit() {
 }
 
 #[test]
+fn tenant_with_a_stream_of_unlimited_jobs_still_gets_a_share_of_a_limit() {
+    let mut world = mesh_with_one_limited_handler();
+    flood(&mut world, OUTSIDE, "a", 500, 100);
+    flood(&mut world, OUTSIDE, "b", 500, 100);
+    for _ in 0..40 {
+        submit_unlimited(&mut world, "a", 2_000);
+        world.run_for(ms(500));
+    }
+    let limited = |tenant| runs(&world, tenant).iter().filter(|it| it.1 == ms(500)).count();
+    let [a, b] = ["a", "b"].map(limited);
+    assert!(a >= (a + b) / 3, "{a} and {b} starts");
+}
+
+#[test]
 fn backlog_at_a_limit_does_not_keep_other_tenants_from_the_free_slots() {
     for (limited_ms, free_ms) in [(20, 50), (300, 50), (20, 300)] {
         let mut world = mesh_with_one_limited_handler();
