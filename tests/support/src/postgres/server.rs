@@ -178,11 +178,12 @@ impl Server {
     }
 
     /// Stops the server with a fast shutdown, or simulates a crash if `is_crash` is set.
+    ///
+    /// Returns once the server has exited. A server that is shutting down still accepts sockets,
+    /// and waits a minute for a client that sends nothing, such as one on a blocked thread.
     pub fn stop(&self, is_crash: bool) {
         self.send_command(if is_crash { "kill" } else { "stop" });
-        while self.sql("postgres", "SELECT 1").status.success() {
-            thread::sleep(Duration::from_millis(5));
-        }
+        until("the server exits", || !self.folder.join("data/postmaster.pid").exists());
     }
 
     /// Restarts the stopped server on its existing data.
