@@ -21,7 +21,7 @@
 //! turn is atomic and independent of the others. Both requests are safe to repeat, and fail with
 //! [`LeaseLost`](crate::store::StoreError::LeaseLost) if the owner's lease is gone.
 //!
-//! A store may interleave the turns of one request. PostgreSQL waits for no other transaction, so it may
+//! A store may interleave the turns of one request. PostgreSQL waits only briefly for a lock, so it may
 //! also refuse a turn, or report an actor as blocked, because a row is locked.
 
 use std::sync::Arc;
