@@ -131,3 +131,43 @@ BEGIN
         it.tokens[job.position] := job.token;
     END LOOP;
 END $$;
+
+-- Settles the jobs' debounce keys, then their mail and families, and then their serial keys and dependants. A caller
+-- that is about to claim passes the time as `queue_ms`; see `toggle_behind`.
+CREATE OR REPLACE FUNCTION meshwork.settle(jobs uuid[], most integer, queue_ms bigint) RETURNS void LANGUAGE plpgsql
+{INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    has_bursts boolean;
+    has_parents boolean;
+    has_families boolean;
+BEGIN
+    -- A deleted job may still be unwinding.
+    SELECT EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = ANY (jobs[:most])),
+        EXISTS (SELECT FROM meshwork.mail m WHERE m.child = ANY (jobs[:most]) AND m.child IS NOT NULL AND m.ready_ms IS NULL),
+        EXISTS (SELECT FROM unnest(jobs[:most]) u(id) WHERE (SELECT meshwork.has_family(s) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT FALSE)
+    INTO has_bursts, has_parents, has_families;
+    IF has_parents AND cardinality(jobs) <= most THEN
+        jobs := (meshwork.report_successes(jobs, false)).jobs;
+        IF jobs = '{}' THEN
+            RETURN;
+        END IF;
+    END IF;
+    IF has_bursts THEN
+        jobs := jobs || (meshwork.settle_bursts(jobs, most)).followed;
+    END IF;
+    IF has_parents OR has_families THEN
+        jobs := jobs || meshwork.settle_mail(jobs[:most], 2 * most);
+    END IF;
+    PERFORM meshwork.settle_waits(jobs, most, queue_ms);
+    IF current_setting('meshwork.fronts', true) <> '' THEN
+        PERFORM meshwork.queue_fronts();
+    END IF;
+    IF current_setting('meshwork.joining', true) <> '' THEN
+        PERFORM meshwork.join_keys(queue_ms);
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION meshwork.settle(jobs uuid[], most integer) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM meshwork.settle(jobs, most, NULL);
+END $$;
