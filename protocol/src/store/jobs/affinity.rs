@@ -68,7 +68,7 @@ pub struct Rival {
 
 /// Changes the affinity of the oldest queued jobs that have a routing key, within the given ranges.
 ///
-/// Only jobs of the sender's handlers are examined. The request needs no lease and is safe to
+/// Only jobs that the sender may claim are examined. The request needs no lease and is safe to
 /// repeat, because an affinity is only a preference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {

@@ -13,7 +13,7 @@ use meshwork_protocol::router::Router;
 use meshwork_protocol::store::jobs::affinity::{Reserve, ReservedRange};
 use meshwork_protocol::store::*;
 
-use super::fixtures::serial;
+use super::fixtures::{in_queue, serial, set_paused};
 use crate::stores::*;
 
 const WAIT: Duration = Duration::from_millis(50);
@@ -97,6 +97,35 @@ pub(super) async fn routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the
     assert_eq!(route(ranges, 1).await, [node("a")]);
     assert_eq!(claim_needing(&t, &b, 9).await.0, [3, 4].map(id));
     assert_eq!(claim_needing(&t, &a, 9).await, (vec![id(2)], vec![]));
+}
+
+pub(super) async fn routing_skips_queues_that_are_paused_or_that_the_sender_does_not_serve(
+    t: Subject,
+) {
+    // On PostgreSQL, the queues after a handler's eighth share a lane.
+    let names: Vec<_> = (0..12).map(|n| format!("q{n}")).collect();
+    let (paused, unserved) = ([0, 9], [1, 10]);
+    let served = (0..12).filter(|n| !unserved.contains(n)).map(|n| names[n].parse().ok());
+    let accepted = handlers().in_queues(served.collect());
+    let a = register_for(&t.store, "a", accepted.clone()).await;
+    register(&t.store, ["b"]).await;
+    for (n, name) in (0..).zip(&names) {
+        let job = JobSpec { key: Some("k".into()), ..in_queue(n, name) };
+        insert(&t.store, &a, vec![unclaimed(job, &format!("gone-{n}"))]).await;
+    }
+    for n in paused {
+        set_paused(&t, &names[n], true).await;
+    }
+
+    let ring = HashRing::from_members([node("a"), node("b")], 150);
+    let peers = Peers::new(node("a"), accepted, [(node("b"), handlers())]);
+    let router = Arc::new(Router::new(ring.into(), peers.into()));
+    for (n, name) in names.iter().enumerate() {
+        let ranges = vec![left(&format!("gone-{n}"), Duration::ZERO)];
+        let routed = ask(&t.store, Route { router: router.clone(), ranges, overflow: 0 }).await;
+        let is_skipped = paused.contains(&n) || unserved.contains(&n);
+        assert_eq!(routed.unwrap().is_empty(), is_skipped, "{name}");
+    }
 }
 
 pub(super) async fn actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key(

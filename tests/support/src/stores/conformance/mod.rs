@@ -156,6 +156,7 @@ cases! {
         jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants,
         actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key,
         routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the_caller,
+        routing_skips_queues_that_are_paused_or_that_the_sender_does_not_serve,
     }
     claims {
         jobs_are_claimed_in_order_of_priority_and_then_affinity,

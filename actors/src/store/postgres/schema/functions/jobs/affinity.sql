@@ -45,7 +45,7 @@ BEGIN
     RETURN chosen[1:kept];
 END $$;
 
--- Lists the jobs with a key among the oldest `most` of each range and each of a node's lanes. `ages_ms`
+-- Lists the jobs with a key among the oldest `most` of each range and lane that a node may claim. `ages_ms`
 -- bounds the search, which would otherwise step over the index entries that an old snapshot keeps.
 CREATE OR REPLACE FUNCTION meshwork.keyed_jobs(
     name text, nodes text[], levels smallint[], tenants text[], ages_ms bigint[], most integer
@@ -55,13 +55,16 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off {INDEX_ORDER}
     FROM unnest(nodes, levels, tenants, ages_ms) WITH ORDINALITY u(node, level, tenant, age_ms, nth)
     CROSS JOIN LATERAL (SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node OFFSET 0) n
     CROSS JOIN (
-        SELECT x.handler FROM meshwork.handlers_of_sets x
-        WHERE x.digest = (SELECT m.handlers FROM meshwork.nodes m WHERE m.id = keyed_jobs.name) OFFSET 0
+        SELECT h.seq AS handler, p.paused, m.queues
+        FROM meshwork.nodes m CROSS JOIN (SELECT ARRAY(SELECT p.queue FROM meshwork.paused p) AS paused) p
+        JOIN meshwork.handlers_of_sets x ON x.digest = m.handlers JOIN meshwork.handlers h ON h.seq = x.handler
+        WHERE m.id = keyed_jobs.name AND (h.queue = '' OR meshwork.may_claim(h.queue, p.paused, m.queues)) OFFSET 0
     ) lane
     CROSS JOIN LATERAL (
         SELECT s.id, s.has_key, s.due_ms, s.seq FROM meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler = lane.handler AND s.affinity = n.seq AND s.priority = u.level
             AND s.tenant = u.tenant AND s.due_ms >= (SELECT c.steady_ms FROM meshwork.clock() c) - u.age_ms - 1000
+            AND meshwork.may_claim(s.queue, lane.paused, lane.queues)
         ORDER BY s.due_ms, s.seq LIMIT most
     ) o
     CROSS JOIN LATERAL (SELECT j.handler, j.key, j.queue FROM meshwork.jobs j WHERE o.has_key AND j.id = o.id OFFSET 0) j
