@@ -90,7 +90,9 @@ impl Runner {
             } else {
                 takes
             };
-        let (begun, stalled, is_dropped, next_poll) = (false, false, false, now);
+        // The executor uses a blocked shard until the report of the blocking reaches it.
+        let stalled = self.blocked.get(&shard).is_some_and(|blocked| blocked.seen_at.is_none());
+        let (begun, is_dropped, next_poll) = (false, false, now);
         let run = HandlerRun {
             job,
             generation,
