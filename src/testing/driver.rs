@@ -63,7 +63,9 @@ impl TestDriver {
 
     /// Claims the next due job, including any that the test has committed through SQL.
     async fn claim(&self, excluded: &ExcludedHandlers) -> Option<ClaimedJob> {
-        let except = Arc::new(ClaimFilter { handlers: excluded.clone(), ..ClaimFilter::default() });
+        let handlers = excluded.clone();
+        let except =
+            Arc::new(ClaimFilter { handlers, is_sole_worker: true, ..ClaimFilter::default() });
         let claim = ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except };
         for _ in 0..SETTLING_CLAIMS_MAX {
             let is_settled = self.is_settled().await;

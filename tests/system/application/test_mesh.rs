@@ -137,6 +137,24 @@ async fn test_mesh_reuses_one_connection_for_successive_transactional_jobs() {
     assert_eq!(test.run_until(test.mesh().ask(Add)).await.unwrap(), first);
 }
 
+#[tokio::test]
+async fn drain_runs_jobs_that_a_transaction_has_only_just_committed() {
+    async fn count_down(
+        Book(left): Book,
+        _: PgTransaction,
+        cx: JobContext,
+    ) -> Result<(), JobError> {
+        if left > 1 {
+            cx.submit(Book(left - 1)).await?;
+        }
+        Ok(())
+    }
+    let db = Database::postgres().await;
+    let test = TestMesh::start_on(db.store(), Mesh::builder("test").job(count_down)).await.unwrap();
+    db.enqueue(Enqueue::new(&Book(30))).await;
+    assert_eq!(test.drain().await.succeeded, 30);
+}
+
 async fn book_in_transactions(db: Database) {
     async fn book(Book(seat): Book, tx: PgTransaction, cx: JobContext) -> Result<(), JobError> {
         tx.execute("INSERT INTO seats VALUES ($1)", &[&seat]).await?;

@@ -22,11 +22,6 @@ use crate::store::postgres::notices::NoticeListener;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
 
-/// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
-/// seen the job yet. This is long enough for another node to find the job and send a nudge, and for
-/// the preferred node to claim the job.
-const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
-
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
 
@@ -194,7 +189,7 @@ impl<'a> ExchangeCall<'a> {
         rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
         if let Some(claim) = &mut claim {
             let is_in_window = state.listener.as_ref().is_some_and(NoticeListener::is_in_window);
-            claim.patience_ms = is_in_window.then(|| millis(AFFINITY_TIMEOUT));
+            claim.patience_ms = claim.patience_ms.filter(|_| is_in_window);
             claim.has_tidied = has_tidied;
             claim.has_advanced = std::mem::take(&mut state.has_advanced);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::Not;
+use std::time::Duration;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::{Due, JobSpec};
@@ -19,6 +20,10 @@ use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
 /// The maximum number of `PermitDemand` entries that summarize an insert. The summary is sent even
 /// if no mesh-wide limit exists, so it has to be small.
 const DEMANDS_MAX: usize = 8;
+/// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
+/// seen the job yet. This is long enough for another node to find the job and send a nudge, and for
+/// the preferred node to claim the job.
+const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
 
 pub(in super::super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all map keys are strings")
@@ -405,7 +410,7 @@ impl<'a> ClaimRow<'a> {
             yields_except: except.yields_except.as_ref().map(|it| it.iter().map(lane).collect()),
             reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),
             need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),
-            patience_ms: None,
+            patience_ms: (!except.is_sole_worker).then(|| millis(AFFINITY_TIMEOUT)),
             has_tidied: false,
             has_advanced: false,
         }
