@@ -36,7 +36,8 @@ impl Jobs {
             let over = now >= run.ends;
             if run.act == AttemptAction::Block && !over {
                 let seen_at = (now + LONG_POLL <= run.ends).then_some(now + LONG_POLL);
-                let blocked = BlockedShard { by: serial, until: run.ends, seen_at };
+                let blocked =
+                    BlockedShard { by: serial, until: run.ends, seen_at, is_detected: false };
                 self.runner.blocked.insert(run.shard, blocked);
             }
             if poll.first {
@@ -86,7 +87,7 @@ impl Jobs {
             if blocked.seen_at.is_some_and(|at| at <= now) {
                 self.post(NodePart::Executor, Message::Executor(Input::Blocked { shard, serial }));
                 if let Some(blocked) = self.runner.blocked.get_mut(&shard) {
-                    blocked.seen_at = None;
+                    (blocked.seen_at, blocked.is_detected) = (None, true);
                 }
                 for (other, run) in &mut self.runner.runs {
                     run.stalled |= run.shard == shard && *other != serial;

@@ -56,6 +56,8 @@ pub(super) struct BlockedShard {
     pub(super) until: Instant,
     /// When the blocking will be detected, or `None` if no detection is pending.
     pub(super) seen_at: Option<Instant>,
+    /// Whether the blocking has been detected. A short one never is.
+    pub(super) is_detected: bool,
 }
 
 /// The handlers that run on one node.
@@ -91,7 +93,7 @@ impl Runner {
                 takes
             };
         // The executor uses a blocked shard until the report of the blocking reaches it.
-        let stalled = self.blocked.get(&shard).is_some_and(|blocked| blocked.seen_at.is_none());
+        let stalled = self.blocked.get(&shard).is_some_and(|blocked| blocked.is_detected);
         let (begun, is_dropped, next_poll) = (false, false, now);
         let run = HandlerRun {
             job,
