@@ -11,8 +11,9 @@
 //! | [`MailKind`] | a mailbox entry's source |
 //!
 //! The encodings and the [`phrases`] are frozen, because existing stores contain them and nodes of
-//! other releases read them. No other Rust module spells them out. The matching SQL predicates are
-//! in `sqlite/named.rs` and `postgres/schema/encodings.rs`, under `actors/src/store`.
+//! other releases read them. Only the frozen definitions of indexes spell them out again. The
+//! matching SQL predicates are in `sqlite/named.rs` and `postgres/schema/encodings.rs`, under
+//! `actors/src/store`.
 
 pub mod phrases;
 #[cfg(test)]
