@@ -8,6 +8,7 @@ use meshwork::monitoring::JobEvent;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{Client, MeshBuilder, PgTransaction};
+use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -153,6 +154,23 @@ async fn drain_runs_jobs_that_a_transaction_has_only_just_committed() {
     let test = TestMesh::start_on(db.store(), Mesh::builder("test").job(count_down)).await.unwrap();
     db.enqueue(Enqueue::new(&Book(30))).await;
     assert_eq!(test.drain().await.succeeded, 30);
+}
+
+#[tokio::test]
+async fn drain_runs_a_job_whose_transaction_was_open_while_many_jobs_left_the_queue() {
+    let db = Database::postgres().await;
+    let test = TestMesh::start_on(db.store(), node()).await.unwrap();
+    let Database::Postgres(_, name) = &db else { unreachable!() };
+    db.execute("BEGIN").await;
+    db.enqueue(Enqueue::new(&Mail(1))).await;
+    // The open transaction keeps their index entries, so searches begin to skip jobs older than 250 ms.
+    SERVER.ask(name, "SELECT count(meshwork.enqueue('mail', '0')) FROM generate_series(1, 3000)");
+    SERVER.ask(name, "DELETE FROM meshwork.job_states");
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    SERVER.ask(name, "SELECT count(meshwork.enqueue('mail', '0')) FROM generate_series(1, 5)");
+    assert_eq!(test.drain().await.succeeded, 5);
+    db.execute("COMMIT").await;
+    assert_eq!(test.drain().await.succeeded, 1);
 }
 
 async fn book_in_transactions(db: Database) {

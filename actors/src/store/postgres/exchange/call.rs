@@ -191,7 +191,7 @@ impl<'a> ExchangeCall<'a> {
             let is_in_window = state.listener.as_ref().is_some_and(NoticeListener::is_in_window);
             claim.patience_ms = claim.patience_ms.filter(|_| is_in_window);
             claim.has_tidied = has_tidied;
-            claim.has_advanced = std::mem::take(&mut state.has_advanced);
+            claim.searches_below_floors |= std::mem::take(&mut state.has_advanced);
         }
         drop(state);
         let is_plain = |it: &ExchangeRequest| matches!(it, ExchangeRequest::Insert(asked) if asked.request.is_plain());

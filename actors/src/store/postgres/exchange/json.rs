@@ -381,10 +381,10 @@ pub(super) struct ClaimRow<'a> {
     pub(super) patience_ms: Option<i64>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) has_tidied: bool,
-    /// Whether a turn or a serial chunk has released the next job of a serial key since the last
-    /// claim.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_advanced: bool,
+    /// Whether a claim that finds nothing searches again below the floors. That is needed after a
+    /// turn or a serial chunk has released the next job of a serial key.
+    #[serde(rename = "has_advanced", skip_serializing_if = "Not::not")]
+    pub(super) searches_below_floors: bool,
 }
 
 impl<'a> ClaimRow<'a> {
@@ -412,7 +412,7 @@ impl<'a> ClaimRow<'a> {
             need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),
             patience_ms: (!except.is_sole_worker).then(|| millis(AFFINITY_TIMEOUT)),
             has_tidied: false,
-            has_advanced: false,
+            searches_below_floors: except.is_sole_worker,
         }
     }
 }
