@@ -44,8 +44,8 @@ pub struct ClaimFilter {
     pub reserve: Option<Reserve>,
     /// Whether a tenant's jobs are taken by age alone, whichever node they were placed on.
     pub by_age: bool,
-    /// Whether no other node runs jobs, and an empty claim must mean that none is due. Otherwise, a
-    /// store may briefly hide a job that was enqueued through SQL.
+    /// Whether the caller is the only node that runs jobs, as in a `TestMesh`. An empty claim then
+    /// means that no job is due. For other callers, a store may briefly hide a newly committed job.
     pub is_sole_worker: bool,
     /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs that it
     /// cannot take itself. The set lists the exceptions: the claim leaves no permits to the jobs of

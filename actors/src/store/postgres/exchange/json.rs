@@ -381,8 +381,8 @@ pub(super) struct ClaimRow<'a> {
     pub(super) patience_ms: Option<i64>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) has_tidied: bool,
-    /// Whether a claim that finds nothing searches again below the floors. That is needed after a
-    /// turn or a serial chunk has released the next job of a serial key.
+    /// Whether a claim that finds nothing searches again below the floors. A sole worker always
+    /// does. Others do after a turn or a serial chunk has released the next job of a serial key.
     #[serde(rename = "has_advanced", skip_serializing_if = "Not::not")]
     pub(super) searches_below_floors: bool,
 }
