@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::TenantMetrics;
 use meshwork::prelude::*;
-use meshwork_test_support::wait::yield_until;
+use meshwork_test_support::folder_in_memory;
+use meshwork_test_support::wait::{eventually, yield_until};
 use serde::{Deserialize, Serialize};
 
 macro_rules! job {
@@ -69,6 +70,29 @@ async fn handler_that_blocks_its_thread_delays_only_its_own_job_type() {
     all(&mesh, &stuck).await;
     let report = mesh.shutdown(Duration::from_secs(10)).await;
     assert!(report.finished && report.retired, "{report:?}");
+}
+
+#[test_macros::actix]
+async fn job_that_leaves_a_blocked_thread_for_another_node_counts_as_started_once() {
+    let folder = folder_in_memory();
+    let store = Store::sqlite(folder.path().join("jobs.db"));
+    let start = async |id: &str, held: Receiver<()>, seeds: Vec<String>| {
+        let node = Mesh::builder(id).store(store.clone()).seeds(seeds).slots(4);
+        let node = node.placement(Placement::default().tenant_arbiters(2));
+        node.data(Mutex::new(held)).job(stuck).start().await.unwrap()
+    };
+    let (release, held) = channel();
+    let blocked = start("blocked", held, Vec::new()).await;
+    // One tenant's jobs go to one thread. The first blocks it, before the others are polled.
+    let tickets = blocked.enqueue_all((0..4).map(|_| Enqueue::new(&Stuck))).await.unwrap();
+    let free = start("free", channel().1, vec![blocked.gossip_addr().to_string()]).await;
+    eventually("the unpolled jobs move", async || free.metrics().jobs_succeeded == 3).await;
+    drop(release);
+    all(&blocked, &tickets).await;
+    assert_eq!([&blocked, &free].map(|node| node.metrics().jobs_started), [1, 3]);
+    for node in [blocked, free] {
+        assert!(node.shutdown(Duration::from_secs(10)).await.finished);
+    }
 }
 
 /// Blocks until a second job reaches the barrier, which proves that each job has its own thread.

@@ -53,7 +53,7 @@ use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
 
-/// The maximum number of recalled attempts that a node remembers, so that it does not count their
+/// The maximum number of recalled attempts that a node remembers, so that it does not report their
 /// starts twice. An attempt is recalled if it is withdrawn from its shard before its first poll.
 ///
 /// The bound is needed because an entry is never removed if its attempt moves to another node.
@@ -119,8 +119,8 @@ pub struct TenantExecutor {
     driver: Driver<Executor>,
     setup: Setup,
     running: HashMap<Serial, HandlerControl>,
-    /// The attempts that were withdrawn from their shard after their start was counted. If this
-    /// node claims one again, its start is not counted twice.
+    /// The attempts that were withdrawn from their shard after their [`JobEvent::Started`]. If this
+    /// node claims one again, the event is not repeated.
     recalled: SortedSet<(JobId, u32)>,
     alive: DropTracker,
     /// The task that awaits the reply to the newest `Start`. Each such task waits for the one
@@ -183,7 +183,6 @@ impl TenantExecutor {
         ctx: &mut FairContext<Self>,
     ) {
         if !self.recalled.remove(&(attempt.job.spec.id, attempt.job.attempt)) {
-            records::started(&self.setup.metrics, &attempt.job.spec, &attempt.node, attempt.waited);
             self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,

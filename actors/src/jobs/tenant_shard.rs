@@ -27,6 +27,7 @@ use crate::jobs::attempt::{
 use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, HookGuard, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
+use crate::jobs::records;
 use crate::jobs::runner::Handlers;
 use crate::runtime::clock::unix_ms;
 use crate::runtime::fair::{FairContext, FairExecutor};
@@ -109,6 +110,8 @@ impl TenantShard {
         // Boxed, because the task is moved several times and most nodes have no hooks.
         let hooks = hooks.map(|hooks| (hooks, Box::new(attempt.clone())));
         let steps = attempt.steps.clone();
+        let (metrics, job, waited) =
+            (self.setup.metrics.clone(), attempt.job.clone(), attempt.waited);
         let leased = Leased {
             identity: self.setup.identity.clone(),
             generation,
@@ -129,6 +132,8 @@ impl TenantShard {
                 // The executor has withdrawn the handler, which runs elsewhere.
                 return;
             }
+            // The start counts only now, because a withdrawn attempt may start on another node.
+            records::started(&metrics, &job.spec, &leased.identity.node, waited);
             let hooked = hooks.map(|(hooks, attempt)| Box::new(HookGuard::begin(hooks, *attempt)));
             let mut log = AttemptLog::if_enabled();
             let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
