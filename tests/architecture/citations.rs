@@ -11,6 +11,7 @@ const ARCHITECTURE: &str = "ARCHITECTURE.md";
 const CODE_PATHS: &str = "docs/internals/code-paths.md";
 const FAILURES: &str = "tests/FAILURES.md";
 const INVARIANTS: &str = "tests/INVARIANTS.md";
+const RULES: &str = "docs/internals/rules.md";
 const TESTING: &str = "tests/README.md";
 
 fn read(page: &str) -> String {
@@ -80,6 +81,7 @@ fn documented_code_paths_and_invariants_cite_the_code() {
         (CODE_PATHS, "## A steal, from an idle node to a busy one"),
         (CODE_PATHS, "## A membership change, from a datagram to the ring"),
         (CODE_PATHS, "## A pass, from a caller to a worker and back"),
+        (RULES, "# Rules with several parts"),
         (TESTING, "### Scenarios of membership"),
         (FAILURES, "# Failures"),
     ] {
