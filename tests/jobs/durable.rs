@@ -315,6 +315,8 @@ async fn messages_wait_for_a_node_that_can_read_or_upgrade_the_actor_state() {
         old.enqueue(job.clone()).await.unwrap();
         let new =
             start(node::<1>(new).seeds(unless_unlinked([old.gossip_addr().to_string()]))).await;
+        // An unlinked node can take longer to be discovered than a call takes to count as stalled.
+        eventually("the old node knows the new one", async || old.hash_ring().len() == 2).await;
         assert_eq!(new.call(job).await.as_deref(), Ok(reply));
         tokio::join!(old.shutdown(HOUR), new.shutdown(HOUR));
     }
