@@ -67,6 +67,28 @@ pub(super) async fn jobs_whose_reservation_has_expired_take_turns_with_the_jobs_
     assert_eq!(claim_needing(&t, &a, 0).await.0, [1, 3, 2, 4].map(id));
 }
 
+pub(super) async fn tenant_without_a_claimable_job_does_not_make_a_node_take_reserved_jobs(
+    t: Subject,
+) {
+    let [a, _] = register(&t.store, ["a", "b"]).await;
+    let of = |tenant, n, affinity| {
+        let tenant = Tenant::new(tenant).unwrap();
+        unclaimed(JobSpec { tenant, key: Some("k".into()), ..spec(n) }, affinity)
+    };
+    insert(&t.store, &a, (1..=4).map(|n| of("y", n, "b")).collect()).await;
+    t.clock.advance(WAIT);
+    // The only job of `x` is still reserved, so `y` counts as the only waiting tenant.
+    insert(&t.store, &a, vec![of("x", 5, "b")]).await;
+    assert_eq!(claim_needing(&t, &a, 1).await.0, [id(1)]);
+
+    // A small claim looks at few tenants, and must still find `z` behind `x`.
+    insert(&t.store, &a, vec![of("z", 6, "a")]).await;
+    let reserve = Some(Reserve { age: WAIT, need: 0 });
+    let except = ClaimFilter { reserve, ..ClaimFilter::default() }.into();
+    let claimed = ask(&t.store, ClaimDue { owner: a, max: 2, start: 0, except }).await.unwrap();
+    assert_eq!(claimed.iter().map(|job| job.spec.id).collect::<Vec<_>>(), [2, 6].map(id));
+}
+
 pub(super) async fn routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the_caller(
     t: Subject,
 ) {

@@ -154,6 +154,7 @@ cases! {
     affinity {
         idle_node_can_claim_a_reserved_job_only_after_the_reservation_expires,
         jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants,
+        tenant_without_a_claimable_job_does_not_make_a_node_take_reserved_jobs,
         actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key,
         routing_assigns_jobs_to_key_owners_and_gives_overflow_to_the_caller,
         routing_skips_queues_that_are_paused_or_that_the_sender_does_not_serve,

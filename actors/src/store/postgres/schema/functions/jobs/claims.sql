@@ -164,11 +164,12 @@ CREATE TYPE meshwork.claim AS (
 
 -- Chooses and locks up to `room` jobs of `ranges`, at most `caps` of each: the rest of a round if it `resumes` one, or else
 -- as many whole rounds as fill the room if every tenant has enough jobs. `has_more` is whether the ranges may have further
--- jobs, and `others` reports the jobs that are left to other nodes.
+-- jobs, and `others` reports the jobs that are left to other nodes. `is_alone` is whether only one tenant had jobs to lock.
 CREATE OR REPLACE FUNCTION meshwork.choose_jobs(
     me meshwork.caller, request jsonb, INOUT search meshwork.search, ranges meshwork.range[], caps integer[], level smallint,
     is_own_first boolean, resumes boolean, room integer,
-    OUT chosen meshwork.candidate[], OUT has_more boolean, OUT others text[], OUT tenants integer, OUT last_tenant text
+    OUT chosen meshwork.candidate[], OUT has_more boolean, OUT others text[], OUT tenants integer, OUT last_tenant text,
+    OUT is_alone boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
     fresh_ms bigint := me.steady_ms - (request -> 'patience_ms')::bigint;
@@ -196,6 +197,7 @@ BEGIN
             quota, fresh_ms, reserved_ms, request ? 'skips_suspects'
         );
         chosen := chosen || locked;
+        is_alone := is_alone IS NOT FALSE AND (cardinality(locked) = 0 OR (chosen[1]).tenant = r.tenant);
         has_more := has_more IS TRUE OR cardinality(locked) = quota;
         IF is_own_first AND search.floors IS NOT NULL THEN
             search.floors := meshwork.note_own_floor(me, search, r, level, locked[1]);
@@ -256,7 +258,9 @@ BEGIN
         search := choice.search;
         claim.others := claim.others || choice.others;
         chosen := choice.chosen;
-        IF (chosen[cardinality(chosen)]).is_reserved AND request ? 'need' AND is_own_first AND resumed IS NULL AND choice.tenants = 1 THEN
+        IF (chosen[cardinality(chosen)]).is_reserved AND request ? 'need' AND is_own_first AND resumed IS NULL AND choice.is_alone THEN
+            -- The other tenants had no job to take, and are skipped from now on. They may have hidden a tenant that has one.
+            CONTINUE WHEN choice.tenants > 1;
             chosen := meshwork.needed(chosen, (request ->> 'need')::integer - cardinality(claim.jobs));
             claim.has_enough := cardinality(chosen) < cardinality(choice.chosen);
             EXIT WHEN cardinality(chosen) = 0;
