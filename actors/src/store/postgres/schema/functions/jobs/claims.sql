@@ -259,7 +259,7 @@ BEGIN
         claim.others := claim.others || choice.others;
         chosen := choice.chosen;
         IF (chosen[cardinality(chosen)]).is_reserved AND request ? 'need' AND is_own_first AND resumed IS NULL AND choice.is_alone THEN
-            -- The other tenants had no job to take, and are skipped from now on. They may have hidden a tenant that has one.
+            -- The other tenants had no claimable job. A search finds only a few tenants, so search again without them.
             CONTINUE WHEN choice.tenants > 1;
             chosen := meshwork.needed(chosen, (request ->> 'need')::integer - cardinality(claim.jobs));
             claim.has_enough := cardinality(chosen) < cardinality(choice.chosen);
