@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use meshwork::Store;
+use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::LIMIT;
 use rusqlite::Connection;
@@ -126,6 +127,15 @@ impl Database {
                 }
                 rows += &format!(" WHERE NOT {IS_CHART}");
             }
+            // The number of handovers depends on how long a rollback lasts, which differs between
+            // the quarters. A handover whose job is gone is a leak, and still counts.
+            if name == "attempt_errors" {
+                let is_handover =
+                    format!("error LIKE '{HANDED_OVER}%' AND {}", self.has_existing_job());
+                let count = format!("SELECT '||' || count(*) FROM {rows} WHERE {is_handover}");
+                measure("(rows of handovers)", self.query(&count)[0].2);
+                rows += &format!(" WHERE NOT ({is_handover})");
+            }
             measure(format!("KiB of {kind} {name}"), own_bytes / 1024.0);
             if kind == "table" {
                 tables += own_bytes;
@@ -138,6 +148,14 @@ impl Database {
         measure("total KiB of indexes", indexes / 1024.0);
         for (_, name, rows) in self.query(&counts.join(" UNION ALL ")) {
             measure(format!("rows of {name}"), rows);
+        }
+    }
+
+    /// Returns the condition that the job of a row in `attempt_errors` exists.
+    fn has_existing_job(&self) -> &'static str {
+        match self {
+            Self::Sqlite => "seq IN (SELECT seq FROM jobs)",
+            Self::Postgres(_) => "job IN (SELECT id FROM meshwork.jobs)",
         }
     }
 
