@@ -12,7 +12,7 @@ use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::LIMIT;
 use rusqlite::Connection;
 
-use crate::ledger::measure;
+use crate::ledger::{Event, measure};
 
 const FILE: &str = "jobs.db";
 
@@ -127,14 +127,20 @@ impl Database {
                 }
                 rows += &format!(" WHERE NOT {IS_CHART}");
             }
-            // The number of handovers depends on how long a rollback lasts, which differs between
-            // the quarters. A handover whose job is gone is a leak, and still counts.
             if name == "attempt_errors" {
-                let is_handover =
-                    format!("error LIKE '{HANDED_OVER}%' AND {}", self.has_existing_job());
-                let count = format!("SELECT '||' || count(*) FROM {rows} WHERE {is_handover}");
-                measure("(rows of handovers)", self.query(&count)[0].2);
-                rows += &format!(" WHERE NOT ({is_handover})");
+                let count = |condition: &str| {
+                    let sql = format!("SELECT '||' || count(*) FROM {rows} WHERE {condition}");
+                    self.query(&sql)[0].2
+                };
+                let leaked = count(self.job_is_deleted());
+                if leaked > 0.0 {
+                    Event::Problem(format!("{leaked} rows of {name} outlived their job")).record();
+                }
+                // An old node hands a message over if its code does not fit the actor's state.
+                // So the number of these rows depends on the length of the quarter's rollback.
+                let is_handover = format!("error LIKE '{HANDED_OVER}%'");
+                measure("(rows of handovers)", count(&is_handover));
+                rows += &format!(" WHERE NOT {is_handover}");
             }
             measure(format!("KiB of {kind} {name}"), own_bytes / 1024.0);
             if kind == "table" {
@@ -151,11 +157,11 @@ impl Database {
         }
     }
 
-    /// Returns the condition that the job of a row in `attempt_errors` exists.
-    fn has_existing_job(&self) -> &'static str {
+    /// Returns an SQL condition for the rows of `attempt_errors` whose job has been deleted.
+    fn job_is_deleted(&self) -> &'static str {
         match self {
-            Self::Sqlite => "seq IN (SELECT seq FROM jobs)",
-            Self::Postgres(_) => "job IN (SELECT id FROM meshwork.jobs)",
+            Self::Sqlite => "seq NOT IN (SELECT seq FROM jobs)",
+            Self::Postgres(_) => "job NOT IN (SELECT id FROM meshwork.jobs)",
         }
     }
 
