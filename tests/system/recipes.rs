@@ -33,10 +33,16 @@ fn backup_finishes_beside_a_busy_node_and_can_be_restored() {
 
     let saved = shell.run(0, "sqlite3 copy.db 'SELECT count(*) FROM job'");
     shell.run(0, "meshwork enqueue mail 2 --db jobs.db");
-    shell.run(0, &documented(&shell, "sqlite3 jobs.db ..restore[^`]*"));
-    shell.run(0, "meshwork node --id a --db jobs.db --run mail=true --until-idle 1m");
-    assert_eq!(query(&shell, "SELECT count(*) FROM job WHERE state = 'succeeded'"), saved.trim());
-    assert_eq!(query(&shell, "PRAGMA integrity_check; PRAGMA journal_mode"), "ok\nwal");
+    // The second round replaces a file that was moved away, as the manual advises for a damaged one.
+    for preparation in ["true", "mkdir damaged && mv jobs.db* damaged"] {
+        let restore = documented(&shell, "sqlite3 jobs.db ..restore[^`]*");
+        shell.run(0, &format!("{preparation} && umask 077 && {restore}"));
+        shell.run(0, "meshwork node --id a --db jobs.db --run mail=true --until-idle 1m");
+        let succeeded = query(&shell, "SELECT count(*) FROM job WHERE state = 'succeeded'");
+        assert_eq!(succeeded, saved.trim());
+        assert_eq!(query(&shell, "PRAGMA integrity_check; PRAGMA journal_mode"), "ok\nwal");
+        assert_eq!(shell.run(0, "stat -c %a jobs.db").trim(), "600");
+    }
 }
 
 #[test]
