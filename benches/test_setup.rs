@@ -59,7 +59,7 @@ async fn run_test(server: &Server, database: &str) -> Times {
     let node = Mesh::builder("test").job(async |_: Mail| Ok(()));
     let test = TestMesh::start_on(store(server, database), node).await.expect("a node");
     let start = began.elapsed().as_millis();
-    test.mesh().submit(Mail).await.expect("a job");
+    test.mesh().enqueue(Mail).await.expect("a job");
     assert_eq!(test.drain().await.succeeded, 1);
     Times { create, start }
 }

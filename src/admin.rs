@@ -39,4 +39,4 @@ pub use meshwork_protocol::store::{
     AttemptError, Counts, JobDetails, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
     QueueStatus, UnservedHandler,
 };
-pub use meshwork_protocol::survey::JobScope;
+pub use meshwork_protocol::wire::survey::JobScope;

@@ -19,4 +19,4 @@
 pub use meshwork_protocol::id::KeyId;
 pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
 
-pub use crate::node::read_key_file;
+pub use crate::setup::config::keys::read_key_file;

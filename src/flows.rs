@@ -42,11 +42,11 @@
 pub use meshwork_actors::admin::RewindError;
 pub use meshwork_protocol::store::flows::steps::StepRecord;
 
-pub use crate::handler::steps::declared::context::FlowContext;
-pub use crate::handler::steps::declared::step::Step;
-pub use crate::handler::steps::declared::step_context::StepContext;
+pub use crate::handlers::steps::declared::context::FlowContext;
+pub use crate::handlers::steps::declared::step::Step;
+pub use crate::handlers::steps::declared::step_context::StepContext;
 #[cfg(feature = "postgres-no-provider")]
-pub use crate::handler::steps::transaction::{StepRecorder, StepStatement};
-pub use crate::handler::steps::waits::SendFirstOf;
+pub use crate::handlers::steps::transaction::{StepRecorder, StepStatement};
+pub use crate::handlers::steps::waits::SendFirstOf;
 #[doc(no_inline)]
 pub use crate::{Child, Children, FirstOf, SendSignal, Signal, SignalError};

@@ -41,7 +41,7 @@
 //! |---|---|
 //! | Enqueue and run jobs | [`jobs`], [`handlers`], [`limits`], [`sql`] |
 //! | Write a process with steps and waits | [`flows`] |
-//! | Keep a state per key | [`durable_actors`] |
+//! | Keep a state per key | [`actors`] |
 //! | Stream output, watch actors and publish to topics | [`live`] |
 //! | Test your code | [`testing`] |
 //! | Configure a node | [`setup`], [`stores`], [`encryption`] |
@@ -194,9 +194,6 @@ pub mod fair {
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
 mod client;
-mod durable;
-mod follow;
-mod handler;
 mod links;
 pub mod live;
 #[cfg(feature = "logs")]
@@ -206,19 +203,16 @@ pub mod metrics;
 mod node;
 #[cfg(feature = "otel")]
 pub mod otel;
-mod outcome;
 #[cfg(target_os = "linux")]
 pub mod passes;
-mod shorthands;
 pub mod sql;
 pub mod testing;
 #[cfg(feature = "web")]
 pub mod web;
 mod wiring;
 
-// The topics of the API. These modules hold only documentation and re-exports.
+pub mod actors;
 pub mod admin;
-pub mod durable_actors;
 pub mod encryption;
 pub mod flows;
 pub mod handlers;
@@ -233,19 +227,21 @@ pub mod plumbing;
 pub mod setup;
 pub mod stores;
 
+pub use actors::actor::{DurableActor, DurableContext, Handles};
+pub use actors::calls::CallError;
+pub use actors::singleton::SingletonMessage;
 pub use client::Client;
-pub use durable::actor::{DurableActor, DurableContext, Handles};
-pub use durable::calls::CallError;
-pub use durable::singleton::SingletonMessage;
-pub use handler::any_error::AnyError;
-pub use handler::app_runtime::AppRuntime;
-pub use handler::chunk::{Chunk, ChunkResult};
-pub use handler::options::JobOptions;
-pub use handler::steps::family::{Child, Children};
-pub use handler::steps::waits::FirstOf;
+pub use handlers::any_error::AnyError;
+pub use handlers::app_runtime::AppRuntime;
+pub use handlers::chunk::{Chunk, ChunkResult};
+pub use handlers::context::{Data, JobContext};
+pub use handlers::error::JobError;
+pub use handlers::options::JobOptions;
+pub use handlers::steps::family::{Child, Children};
+pub use handlers::steps::waits::FirstOf;
 #[cfg(feature = "postgres-no-provider")]
-pub use handler::transaction::PgTransaction;
-pub use handler::{Data, JobContext, JobError};
+pub use handlers::transaction::PgTransaction;
+pub use jobs::outcome::{JobFailed, Outcome};
 pub use meshwork_actors::jobs::messages::OutcomeError;
 pub use meshwork_actors::request::batch::{Batch, Tickets};
 pub use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
@@ -257,103 +253,10 @@ pub use meshwork_derive::{DurableActor, Job, Signal};
 pub use meshwork_protocol::id::{JobId, NodeId, Tenant};
 pub use meshwork_protocol::store::StoreError;
 pub use meshwork_protocol::store::limits::rules::Limit;
+pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError};
 #[cfg(feature = "periodic")]
-pub use node::Schedule;
-pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError, Store};
-pub use outcome::{JobFailed, Outcome};
-
-// Earlier releases exported these items at the crate root, and they are now documented in a topic
-// module. Never remove one of these re-exports, and add no new ones.
-//
-// They are deprecated because cargo-semver-checks would not otherwise count a hidden path as public
-// API. rustc does not warn about a deprecated re-export.
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::admin`")]
-pub use admin::{
-    AttemptError, AttemptRecord, BadCursor, Charges, Counts, FoundJob, JobDetails, JobFilter,
-    JobPage, JobQuery, JobRow, JobScope, JobState, JobStatus, JobSummary, ListPlace, QueueError,
-    QueueStatus, SearchCursor, SearchPage, UnknownStatus, UnservedHandler,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::durable_actors`")]
-pub use durable_actors::StateError;
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::encryption`")]
-pub use encryption::{Encryption, Key, KeyError, KeyId, Keyring, KeyringError, read_key_file};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::flows`")]
-pub use flows::StepRecord;
-#[cfg(feature = "postgres-no-provider")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::flows`")]
-pub use flows::{StepRecorder, StepStatement};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::handlers`")]
-pub use handlers::{
-    AttemptHook, AttemptResult, BlockingHandler, ChunkHandler, DataType, EndedJob, FromAttempt,
-    JobHandler, Middleware, Next, Prerequisites, RetryPolicy,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::jobs`")]
-pub use jobs::{
-    Accepted, DebounceError, Due, EnqueueOptions, HandlerName, JobUpdate, Metadata, MetadataError,
-    Overrides, Place, Prerequisite, Progress, QueueName, Recorded, TraceContext, UntypedEnqueue,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::limits`")]
-pub use limits::{
-    InvalidLimit, LimitError, LimitScope, LimitStatus, LimitTarget, LimitUse, TenantOptions,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::membership`")]
-pub use membership::{
-    Accusers, Change, Generation, HashRing, Joining, LocalHealth, Member, MemberState, MemberTable,
-    MembershipDelivery, MembershipEvent, MembershipSnapshot, NodeState, NodeStatus, QueueRates,
-    SwimConfig, Tags, TagsError,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::messages`")]
-pub use messages::{Await, OwnerOf, SubscribeJobs, SubscribeMembership};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::monitoring`")]
-pub use monitoring::{
-    Activity, Attention, AttentionKind, ByName, ByPeer, GossipActivity, HealthCheck, HealthReport,
-    Histogram, JobActivity, JobCounters as Flow, JobDelivery, JobEvent, Load, MetricsSnapshot,
-    NodeOverview, Overview, QueueOverview, Runs, Sample, StoreOverview, TenantMetrics, Urgency,
-    Workload,
-};
-#[cfg(target_os = "linux")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::passes`")]
-pub use passes::{Passes, worker_main};
-#[cfg(feature = "periodic")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::periodic`")]
-pub use periodic::{CatchUp, ScheduleChangeError, ScheduleError, ScheduleSource, ScheduleStatus};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::plumbing`")]
-pub use plumbing::{
-    ActorRecord, Addressee, Connecting, Connector, DirectLinks, Edge, Links, Share, Stream,
-    TcpConnector, Transmit, WiringRecord,
-};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::setup`")]
-pub use setup::{ConfigError, Finding, Placement, Setting, Severity};
-#[cfg(feature = "settings")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::setup`")]
-pub use setup::{SettingError, parse_duration};
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
-pub use stores::{CrashRule, Retention, StoreClock};
-#[cfg(feature = "sqlite")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
-pub use stores::{Durability, SqliteOptions};
-#[cfg(feature = "postgres-no-provider")]
-#[doc(hidden)]
-#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
-pub use stores::{PostgresOptions, UrlError};
+pub use periodic::cron::Schedule;
+pub use stores::store::Store;
 
 // The types that the deprecated `Mesh::job` returns, and the internals that the binary uses.
 #[doc(hidden)]
@@ -362,7 +265,7 @@ pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 #[doc(hidden)]
 pub use node::commands;
 #[doc(hidden)]
-pub use node::{Overviews, control};
+pub use {monitoring::overview::Overviews, node::control};
 
 /// The names that a job, a flow and a durable actor need: `use meshwork::prelude::*`.
 ///

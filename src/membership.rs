@@ -23,14 +23,14 @@
 pub use meshwork_actors::membership::member_table::MemberTable;
 pub use meshwork_actors::membership::messages::MembershipDelivery;
 pub use meshwork_actors::runtime::overseer::Joining;
-pub use meshwork_protocol::handlers::HandlersDigest;
 pub use meshwork_protocol::id::{Generation, Incarnation, Owner};
+pub use meshwork_protocol::job::handlers::HandlersDigest;
+pub use meshwork_protocol::member::tags::{Tags, TagsError};
 pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
 pub use meshwork_protocol::store::nodes::reports::{NodeState, NodeStatus, QueueRates};
-pub use meshwork_protocol::tags::{Tags, TagsError};
 
 #[doc(no_inline)]
 pub use crate::NodeId;

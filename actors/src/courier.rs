@@ -19,8 +19,8 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::{Generation, NodeId};
-use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::member::Member;
+use meshwork_protocol::member::links::LinkObservation;
 use meshwork_protocol::transport::parcels::Backoffs;
 use tokio::sync::mpsc;
 

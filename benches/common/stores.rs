@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix::prelude::*;
-use meshwork::{Durability, PostgresOptions, SqliteOptions, Store};
+use meshwork::Store;
+use meshwork::stores::{Durability, PostgresOptions, SqliteOptions};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use actix_rt::time::{sleep, sleep_until};
 use futures_util::future::join_all;
-use meshwork::Retention;
 use meshwork::prelude::*;
+use meshwork::stores::Retention;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_bench_support::cluster::{Cluster, NODES, builder, is_chosen};
 use meshwork_bench_support::cpu::ServerCpu;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::System;
-use meshwork::{JobId, QueueName};
+use meshwork::JobId;
+use meshwork::jobs::QueueName;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::stores::Kind;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName, NodeId, Owner, Tenant};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{Due, JobSpec, Terms};
 use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register, SetPaused};
 

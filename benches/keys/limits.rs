@@ -6,8 +6,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use meshwork::Limit;
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
-use meshwork::{Limit, LimitTarget};
 use meshwork_bench_support::cluster::Cluster;
 use meshwork_bench_support::median::median;
 use meshwork_test_support::postgres::Server;

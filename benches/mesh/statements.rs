@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use meshwork::Histogram;
+use meshwork::monitoring::Histogram;
 use meshwork::prelude::*;
 use meshwork_test_support::postgres::Server;
 

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{DurableActor, DurableContext, Handles, JobState, MeshBuilder};
+use meshwork::{DurableActor, DurableContext, Handles, MeshBuilder};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_bench_support::cluster::NoOp;
 use serde::{Deserialize, Serialize};

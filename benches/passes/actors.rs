@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use futures_util::stream::{self, StreamExt};
-use meshwork::Placement;
 use meshwork::passes::Spin;
 use meshwork::passes::{Pass, Passes, Submit, SubmitBatch};
+use meshwork::setup::Placement;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::common::echo::ECHO;

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use actix_rt::time::sleep;
+use meshwork::Limit;
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
-use meshwork::{Limit, LimitTarget};
 use serde::{Deserialize, Serialize};
 
 use crate::callers::connect;

@@ -3,7 +3,10 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use meshwork::{Addressee, Generation, Key, Keyring, NodeId};
+use meshwork::NodeId;
+use meshwork::encryption::{Key, Keyring};
+use meshwork::membership::Generation;
+use meshwork::plumbing::Addressee;
 use meshwork_actors::transport::entropy::random;
 use meshwork_bench_support::median::median;
 use meshwork_protocol::bounds::{DATAGRAM_BODY_BYTES_MAX, DATAGRAM_HEADER_BYTES};

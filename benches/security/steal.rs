@@ -8,8 +8,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use meshwork::encryption::Encryption;
+use meshwork::monitoring::Load;
 use meshwork::prelude::*;
-use meshwork::{Encryption, Load};
 use meshwork_actors::transport::channel::{Channel, Endpoint};
 use meshwork_actors::transport::linker::Linker;
 use meshwork_actors::transport::links::{TcpConnector, connect};

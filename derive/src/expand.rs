@@ -92,9 +92,9 @@ pub(crate) fn durable_actor(item: TokenStream) -> Result<TokenStream> {
         }
 
         #[automatically_derived]
-        impl ::meshwork::durable_actors::ActorMessages for #ident {
-            fn messages() -> ::meshwork::durable_actors::MessageList<Self> {
-                let #list = ::meshwork::durable_actors::MessageList::<Self>::new();
+        impl ::meshwork::actors::ActorMessages for #ident {
+            fn messages() -> ::meshwork::actors::MessageList<Self> {
+                let #list = ::meshwork::actors::MessageList::<Self>::new();
                 #(#messages)*
                 #list
             }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
+use crate::job::progress::Progress;
+use crate::job::trace::TraceContext;
 use crate::job::{self, Disposition, Due, Overrides, Prerequisite};
-use crate::progress::Progress;
 use crate::store::inspect::jobs::{self, AttemptError, JobDetails, JobSummary};
 use crate::store::nodes::recovery::Charges;
-use crate::trace::TraceContext;
 
 /// The immutable description of a job, fixed when the job is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

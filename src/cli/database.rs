@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use std::str::FromStr;
 
 use actix_rt::System;
-use meshwork::{Client, PostgresOptions, SqliteOptions, Store};
+use meshwork::stores::{PostgresOptions, SqliteOptions};
+use meshwork::{Client, Store};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, is_connection_string};
 use serde::{Deserialize, Serialize};

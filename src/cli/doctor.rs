@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use actix_rt::System;
 use meshwork::control::ndjson::to_line;
-use meshwork::{Finding, Severity};
+use meshwork::setup::{Finding, Severity};
 use meshwork_actors::platform::require_passes;
 
 use crate::cli::args::DoctorArgs;
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     };
     #[cfg(target_os = "linux")]
     let builder = match &args.passes {
-        Some(directory) => builder.passes(meshwork::Passes::builder(directory)),
+        Some(directory) => builder.passes(meshwork::passes::Passes::builder(directory)),
         None => builder,
     };
     let found = System::new().block_on(builder.diagnose());

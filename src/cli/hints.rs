@@ -4,8 +4,9 @@
 //! These are only hints. No command acts on a guess about what its user meant.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use meshwork::JobId;
+use meshwork::admin::JobQuery;
 use meshwork::commands::ScheduleAdmin;
-use meshwork::{JobId, JobQuery};
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreResult;

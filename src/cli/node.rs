@@ -8,8 +8,9 @@ use actix_rt::System;
 use futures_util::{Stream, StreamExt};
 use meshwork::control::service::{ControlService, Reload};
 use meshwork::control::socket::{self, BoundSocket, SocketError};
+use meshwork::membership::{Change, MembershipDelivery};
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
-use meshwork::{Change, Delivery, MembershipDelivery, Mesh, MeshBuilder, NodeId, StartError};
+use meshwork::{Delivery, Mesh, MeshBuilder, NodeId, StartError};
 use meshwork_actors::platform::require_passes;
 use meshwork_actors::platform::signals::Signal;
 

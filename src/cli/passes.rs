@@ -260,7 +260,7 @@ mod tests {
                         closure: "resize".into(),
                         attempt: 1,
                         left_us: Some(250_000),
-                        progress: Some(meshwork::Progress::new(3, 10, "a.png")),
+                        progress: Some(meshwork::jobs::Progress::new(3, 10, "a.png")),
                     }),
                     ..worker(0, "w", Presence::Alive)
                 },

@@ -4,7 +4,8 @@
 use std::process::ExitCode;
 
 use meshwork::control::protocol::{ControlRequest, ControlResponse, Reloaded};
-use meshwork::{ConfigError, Mesh, MeshBuilder, commands};
+use meshwork::setup::ConfigError;
+use meshwork::{Mesh, MeshBuilder, commands};
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};

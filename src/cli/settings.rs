@@ -5,7 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-use meshwork::{Mesh, MeshBuilder, Setting, Store, commands};
+use meshwork::setup::Setting;
+use meshwork::{Mesh, MeshBuilder, Store, commands};
 
 use crate::cli::database::{Database, FILE_DEFAULT};
 use crate::cli::run_settings::RunSettings;

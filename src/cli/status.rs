@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use comfy_table::{CellAlignment, Table};
 use meshwork::control::ndjson::to_line;
 use meshwork::control::protocol::{ControlRequest, ControlResponse, ControlStatus};
-use meshwork::{AttentionKind, TenantMetrics, Urgency};
+use meshwork::monitoring::{AttentionKind, TenantMetrics, Urgency};
 use meshwork_protocol::overview::attention::{HALT_REMEDY, HALT_RUNBOOK};
 
 use crate::cli::args::StatusArgs;
@@ -214,7 +214,9 @@ fn tenants(tenants: &[TenantMetrics]) -> Table {
 mod tests {
     use std::collections::BTreeMap;
 
-    use meshwork::{Generation, Load, LocalHealth, Member, MemberState, NodeId};
+    use meshwork::NodeId;
+    use meshwork::membership::{Generation, LocalHealth, Member, MemberState};
+    use meshwork::monitoring::Load;
 
     use super::*;
 
@@ -230,7 +232,7 @@ mod tests {
             steal: addr(2),
             handlers: Default::default(),
             accusers: Default::default(),
-            tags: meshwork::Tags::new([("zone", "eu")]).unwrap(),
+            tags: meshwork::membership::Tags::new([("zone", "eu")]).unwrap(),
         };
         let load =
             Load { queued: 7, stealable: 5, running: 4, slots: 4, service_us: 20_500, version: 1 };

@@ -9,8 +9,8 @@ use meshwork_protocol::store::StoreError;
 use serde::Serialize;
 
 use super::Client;
-use crate::durable::actor::DurableActor;
-use crate::durable::calls::{StateError, encode, may_edit, to_json, versioned_state};
+use crate::actors::actor::DurableActor;
+use crate::actors::calls::{StateError, encode, may_edit, to_json, versioned_state};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
 /// same name.

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use meshwork_actors::admin::{Admin, LimitError, QueueError, RewindError};
-use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::store::jobs::retention::policy::{RetentionError, RetentionStatus};
@@ -16,10 +17,10 @@ use meshwork_protocol::store::{
 };
 
 use super::Client;
-use crate::durable::actor::DurableActor;
-use crate::durable::calls::{CallError, StateError, is_message, may_await, state};
-use crate::follow::tail::{TailEvents, events};
-use crate::follow::{JobUpdate, updates};
+use crate::actors::actor::DurableActor;
+use crate::actors::calls::{CallError, StateError, is_message, may_await, state};
+use crate::jobs::follow::tail::{TailEvents, events};
+use crate::jobs::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with
 /// the same name. All except `rewind` are safe to call again after a store error.
@@ -29,7 +30,7 @@ impl Client {
     /// # Errors
     /// Returns a [`SignalError`] if the signal is refused or the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
-        crate::handler::effects::may_send()?;
+        crate::jobs::effects::may_send()?;
         self.admin()?.signal(signal).await
     }
 
@@ -40,7 +41,7 @@ impl Client {
         signal: SendSignal,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
-        crate::handler::effects::may_send()?;
+        crate::jobs::effects::may_send()?;
         let job = self.placer().await?.place(job.into_untyped()?)?;
         Ok(Ticket::of_request(job.spec.id, self.admin()?.signal_or_start(signal, job).await?))
     }
@@ -51,7 +52,8 @@ impl Client {
     }
 
     /// Enqueues a job and waits for its result, like [`Mesh::call`](crate::Mesh::call).
-    pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
+    pub async fn call<J: Job>(&self, job: impl IntoEnqueue<J>) -> Result<J::Output, CallError> {
+        let job = job.into_enqueue();
         may_await()?;
         let (is_message, is_shared) = (job.request().is_some_and(is_message), job.is_shared());
         let job = self.enqueue(job).await?.id();

@@ -11,16 +11,16 @@ use meshwork_actors::output::poller::OutputPoller;
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
-use meshwork_protocol::hint::client_name;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::jobs::bounds::LOOKUP_ROTATION_MAX;
 use meshwork_protocol::store::StoreError;
+use meshwork_protocol::wire::hint::client_name;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::live::ClientLive;
 use super::outcomes::{self, Awaited};
-use crate::durable::stalls::StallWatch;
-use crate::node::{Store, StoreKind};
+use crate::actors::stalls::StallWatch;
+use crate::stores::store::{Store, StoreKind};
 
 /// How long closing may take, so that an unavailable database does not keep a program from exiting.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);

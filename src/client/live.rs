@@ -11,7 +11,6 @@ use meshwork_actors::runtime::driver::{Carrier, Driver};
 use meshwork_actors::runtime::fair::{Budget, FairContext, StartFair};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCause};
-use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::LivePayload;
@@ -21,6 +20,7 @@ use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::wire::hint::Hint;
 use tokio::sync::Mutex;
 
 /// How long a client reuses its list of nodes. Reading it costs two requests.

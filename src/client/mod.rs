@@ -11,13 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix_rt::time::timeout;
-use meshwork_actors::jobs::batch::{Batch, Tickets};
 use meshwork_actors::jobs::detached::Placer;
-use meshwork_actors::jobs::enqueue::{
-    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
-};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::live::handle::Live;
+use meshwork_actors::request::batch::{Batch, Tickets};
+use meshwork_actors::request::enqueue::{
+    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
+};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::JobId;
@@ -27,8 +28,8 @@ use tokio::sync::{Mutex, oneshot};
 
 use self::connection::ClientConnection;
 use self::live::ClientLive;
-use crate::node::Store;
-use crate::outcome::Outcome;
+use crate::jobs::outcome::Outcome;
+use crate::stores::store::Store;
 
 /// How long the list of nodes is used for placing jobs before it is read again.
 const NODES_FRESH_FOR: Duration = Duration::from_secs(1);
@@ -146,7 +147,11 @@ impl Client {
     /// let bytes: u64 = client.outcome(&ticket).await?.into_result()?;
     /// # Ok(()) }
     /// ```
-    pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
+    pub async fn enqueue<J: Job>(
+        &self,
+        job: impl IntoEnqueue<J>,
+    ) -> Result<Ticket<J>, EnqueueError> {
+        let job = job.into_enqueue();
         self.enqueue_all([job]).await?.pop().ok_or(StoreError::Stopped.into())
     }
 
@@ -196,7 +201,7 @@ impl Client {
     ///
     /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
-        crate::handler::effects::may_send()?;
+        crate::jobs::effects::may_send()?;
         self.placer().await?.enqueue(self.open_store()?, batch).await
     }
 
@@ -261,7 +266,7 @@ impl Client {
         job: JobId,
         handler: Option<&'static str>,
     ) -> Result<Outcome<T>, OutcomeError> {
-        crate::durable::calls::may_await()?;
+        crate::actors::calls::may_await()?;
         let (caller, recorded) = oneshot::channel();
         let awaits = &self.0.connection.awaits;
         awaits.send((job, handler, caller)).await.map_err(|_| OutcomeError::Stopped)?;

@@ -11,7 +11,6 @@ use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
-use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::bounds::LOOKUP_JOBS_MAX;
@@ -20,6 +19,7 @@ use meshwork_protocol::jobs::outcomes::{AwaitReply, Effect, Input, Outcomes, Wai
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::relay::notifier::Notifier;
 use meshwork_protocol::store::{Cancelled, Lookup, StoreError};
+use meshwork_protocol::wire::hint::Hint;
 use tokio::sync::{mpsc, oneshot};
 
 use super::live::ParcelsStored;

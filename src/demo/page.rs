@@ -4,8 +4,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
+use meshwork::monitoring::{HealthCheck, HealthReport, Sample};
 use meshwork::web::source::{Observation, Source};
-use meshwork::{HealthCheck, HealthReport, JobId, Overviews, Sample, StoreError};
+use meshwork::{JobId, Overviews, StoreError};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::StoreResult;

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, Interval, interval, timeout};
+use meshwork::JobId;
+use meshwork::admin::JobRow;
 use meshwork::control::protocol::{
     Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus, JobRequest,
     RequestLine,
 };
 use meshwork::control::service::now_us;
-use meshwork::{JobId, JobRow};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CountJobs, Lookup};

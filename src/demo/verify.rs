@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use meshwork::JobRow;
+use meshwork::admin::JobRow;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 

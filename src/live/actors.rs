@@ -11,9 +11,9 @@ use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::subject::Subject;
 
 use super::subscription::{Decoder, Subscription};
+use crate::actors::actor::DurableActor;
+use crate::actors::codec::{CodecOf, recover};
 use crate::client::Client;
-use crate::durable::actor::DurableActor;
-use crate::durable::codec::{CodecOf, recover};
 use crate::node::Mesh;
 
 struct StateDecoder;

@@ -3,16 +3,16 @@
 use std::future::ready;
 
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
-use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::output::entry::{OutputEntry, OutputItem, Reset, with_value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
-use crate::follow::tail::{TailEvent, TailEvents};
+use crate::jobs::follow::tail::{TailEvent, TailEvents};
+use crate::jobs::outcome::Outcome;
 use crate::node::Mesh;
-use crate::outcome::Outcome;
 
 /// An element of the [output](Mesh::output) of a job that emits `T` and returns `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

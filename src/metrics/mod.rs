@@ -51,7 +51,9 @@ use self::queues::QueueMetrics;
 use self::scrape::MetricValue::{Counter, Gauge, Spent, Times};
 use self::scrape::{MetricValue, Scrape, Series};
 pub use self::web_tenants::register_web_tenants;
-use crate::node::{Mesh, Overviews, Sample};
+use crate::monitoring::overview::Overviews;
+use crate::monitoring::sample::Sample;
+use crate::node::Mesh;
 
 /// Adds the metrics of `nodes` to `registry`.
 ///

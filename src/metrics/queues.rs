@@ -12,7 +12,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 
-use crate::node::Overviews;
+use crate::monitoring::overview::Overviews;
 
 /// Exports the figures of the whole mesh once, and the store's health for each node.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use meshwork_actors::request::enqueue::Job;
 
 use super::builder::MeshBuilder;
-use crate::durable::actor::{DurableActor, Handles};
-use crate::handler::options::JobOptions;
+use crate::actors::actor::{DurableActor, Handles};
+use crate::handlers::options::JobOptions;
 
 /// A durable actor that lists its messages, for [`MeshBuilder::durable_actor`].
 ///

@@ -12,19 +12,19 @@ use actix_rt::System;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use meshwork_actors::runtime::overseer::StopReason;
 
-use crate::node::config::Config;
-#[cfg(all(feature = "periodic", feature = "settings"))]
-use crate::node::config::schedules::ScheduleSetting;
-use crate::node::config::store::Store;
 use crate::node::control::socket;
 use crate::node::diagnose;
-use crate::node::diagnose::finding::Finding;
 use crate::node::handle::context::OwnMesh;
 use crate::node::handle::mesh::Mesh;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::{AppParts, NodeRunners, start_actors};
 #[cfg(feature = "periodic")]
-use crate::node::schedules::declaration::{ScheduleDeclaration, duplicate_name};
+use crate::periodic::declaration::{ScheduleDeclaration, duplicate_name};
+use crate::setup::config::Config;
+#[cfg(all(feature = "periodic", feature = "settings"))]
+use crate::setup::config::schedules::ScheduleSetting;
+use crate::setup::finding::Finding;
+use crate::stores::store::Store;
 
 /// Configures and starts a node.
 ///
@@ -280,9 +280,11 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::node::config::store::StoreKind;
-    use crate::wiring::placement::Placement;
-    use crate::{Await, Enqueue, Job, JobContext, JobError, Recorded};
+    use crate::jobs::Recorded;
+    use crate::messages::Await;
+    use crate::setup::placement::Placement;
+    use crate::stores::store::StoreKind;
+    use crate::{Enqueue, Job, JobContext, JobError};
     #[cfg(feature = "sqlite")]
     use meshwork_actors::store::sqlite::Durability;
 

@@ -4,15 +4,18 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::handler::options::JobOptions;
-use crate::handler::{JobContext, JobError};
+use crate::handlers::context::JobContext;
+use crate::handlers::error::JobError;
+use crate::handlers::options::JobOptions;
 use crate::node::builder::MeshBuilder;
-use crate::node::config::schedules::ScheduleSetting;
-use crate::node::config::sources::{self, SettingError};
 use crate::node::handle::mesh::Mesh;
 pub use crate::node::lifecycle::remote_drain::DrainWatch;
-pub use crate::node::schedules::admin::{ScheduleAdmin, Triggered};
-pub use crate::node::schedules::{cron::time_zone, template::Template};
+pub use crate::periodic::admin::{ScheduleAdmin, Triggered};
+pub use crate::periodic::cron::time_zone;
+pub use crate::periodic::template::Template;
+use crate::setup::config::schedules::ScheduleSetting;
+use crate::setup::config::sources;
+use crate::setup::config::sources::SettingError;
 
 /// Applies a settings file that may contain the keys `run` and `run_timeout`.
 ///
@@ -90,6 +93,6 @@ pub fn node_error(delay: Duration, error: String) -> JobError {
 /// Returns the timeout of an attempt: the job's own timeout, or else the handler's timeout (passed
 /// as `handlers`), or else the default.
 pub fn timeout(cx: &JobContext, handlers: Option<Duration>) -> Duration {
-    let default = crate::handler::options::TIMEOUT_DEFAULT;
+    let default = crate::handlers::options::TIMEOUT_DEFAULT;
     cx.0.job.spec.overrides.timeout.or(handlers).unwrap_or(default)
 }

@@ -4,7 +4,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_actors::request::enqueue::{EnqueueError, Job, Ticket};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::runtime::work::{current_job, is_in_handler};
 use meshwork_protocol::durable::Reply;
 use meshwork_protocol::id::Tenant;
@@ -14,15 +15,15 @@ use tokio::sync::oneshot;
 use super::builder::MeshBuilder;
 use super::handle::mesh::Mesh;
 use super::lifecycle::registrations::{HandlerGroup, HandlerRegistration};
-use crate::durable::actor::{DurableActor, Handles};
-use crate::durable::calls::{CallError, StateError, is_message, may_await, state};
-use crate::durable::codec::CodecOf;
-use crate::durable::deadlock::{DeadlockWatch, withdraw};
-use crate::durable::message::MessageRunner;
-use crate::handler::DataType;
-use crate::handler::chunk::{ChunkHandler, ChunkRunner};
-use crate::handler::options::JobOptions;
-use crate::outcome::Outcome;
+use crate::actors::actor::{DurableActor, Handles};
+use crate::actors::calls::{CallError, StateError, is_message, may_await, state};
+use crate::actors::codec::CodecOf;
+use crate::actors::deadlock::{DeadlockWatch, withdraw};
+use crate::actors::message::MessageRunner;
+use crate::handlers::chunk::{ChunkHandler, ChunkRunner};
+use crate::handlers::context::DataType;
+use crate::handlers::options::JobOptions;
+use crate::jobs::outcome::Outcome;
 
 impl MeshBuilder {
     /// Registers a batch handler, which receives several jobs in one call.
@@ -162,7 +163,8 @@ impl Mesh {
     /// let balance: u64 = mesh.call(Account::message("ada", &Deposit(500))).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
+    pub async fn call<J: Job>(&self, job: impl IntoEnqueue<J>) -> Result<J::Output, CallError> {
+        let job = job.into_enqueue();
         may_await()?;
         let Some(message) = job.request().filter(|it| is_message(it)) else {
             // Reject an ordinary job during a drain, even from a handler. The node would not start

@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use super::builder::MeshBuilder;
 use super::handle::context::OwnMesh;
 use super::handle::mesh::Mesh;
-use crate::durable::singleton::{SingletonMessage, decode, encode, forward};
-use crate::handler::Data;
-use crate::handler::effects::is_in_actor;
+use crate::actors::singleton::{SingletonMessage, decode, encode, forward};
+use crate::handlers::context::Data;
+use crate::jobs::effects::is_in_actor;
 use crate::wiring::singletons::SingletonDefinition;
 
 /// The default timeout of a call to a singleton. With the default lease term, it is long enough for

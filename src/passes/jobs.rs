@@ -16,25 +16,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::passes::client::pass::{Pass, PassError, PassOutcome, SubmitError};
 use meshwork_actors::passes::client::{CallError, PassClient, is_registered};
 use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
+use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::traces;
-use meshwork_protocol::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
-use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
-use crate::handler::JobError;
-use crate::handler::not_started::not_started;
-use crate::handler::options::JobOptions;
-use crate::handler::progress::ProgressBoard;
+use crate::handlers::error::JobError;
+use crate::handlers::not_started::not_started;
+use crate::handlers::options::JobOptions;
+use crate::handlers::progress::ProgressBoard;
 
 /// The result of an attempt, as serialized by the worker.
 #[derive(Serialize, Deserialize)]

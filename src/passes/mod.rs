@@ -79,8 +79,8 @@ use tokio::sync::{Mutex, mpsc, watch};
 pub(crate) use self::jobs::WorkerRunner;
 pub use self::jobs::{JobCall, RegisterJob};
 pub use self::worker::worker_main;
+use crate::setup::placement::{Arbiters, Placement};
 use crate::wiring::passes::{PassParts, WiredPasses, wire_passes};
-use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::record::WiringRecord;
 
 /// The maximum number of pass events queued for one subscriber. Further events are dropped. The

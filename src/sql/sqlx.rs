@@ -2,7 +2,7 @@
 
 use ::sqlx::{AssertSqlSafe, ColumnIndex, Database, Decode, Encode, Executor, IntoArguments, Type};
 
-use meshwork_actors::jobs::enqueue::EnqueueError;
+use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::request::statement::{Jobs, PostgresStatement, SqliteStatement};
 
 /// The error returned when jobs cannot be enqueued through sqlx.
@@ -71,7 +71,7 @@ where
     usize: ColumnIndex<DB::Row>,
     J: Jobs,
 {
-    crate::handler::effects::may_send().map_err(EnqueueError::Store)?;
+    crate::jobs::effects::may_send().map_err(EnqueueError::Store)?;
     // Match the driver by name, so that this crate need not enable any of sqlx's drivers.
     match DB::NAME {
         "SQLite" => {

@@ -8,7 +8,8 @@ use meshwork_actors::jobs::runner::TestClock;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 
-use crate::node::{Config, StoreKind};
+use crate::setup::config::Config;
+use crate::stores::store::StoreKind;
 
 /// A wall-clock time in milliseconds, which moves only when the test advances it.
 pub(super) struct SimulatedClock(Arc<AtomicU64>);

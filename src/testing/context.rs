@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use meshwork_actors::jobs::enqueue::{Job, UntypedEnqueue};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
+use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
 use meshwork_protocol::flow::Journal;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};
@@ -14,12 +14,13 @@ use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::handler::asynchronous::JobHandler;
-use crate::handler::blocking::BlockingHandler;
-use crate::handler::shutdown::ShutdownRequested;
-use crate::handler::steps::attempt::conclude;
-use crate::handler::steps::store::{StepStore, UnderTest};
-use crate::handler::{JobContext, JobError};
+use crate::handlers::asynchronous::JobHandler;
+use crate::handlers::blocking::BlockingHandler;
+use crate::handlers::context::JobContext;
+use crate::handlers::error::JobError;
+use crate::handlers::shutdown::ShutdownRequested;
+use crate::handlers::steps::attempt::conclude;
+use crate::handlers::steps::store::{StepStore, UnderTest};
 
 /// Returns a builder for a [`JobContext`] with which to unit-test a handler.
 ///

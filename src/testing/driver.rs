@@ -20,7 +20,7 @@ use meshwork_protocol::store::{
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
 
-use crate::handler::steps::store::UnderTest;
+use crate::handlers::steps::store::UnderTest;
 use crate::node::{Mesh, NodeRunners};
 use crate::testing::actors;
 use crate::testing::clock::SimulatedClock;

@@ -254,8 +254,9 @@ mod tests {
     }
 
     fn transmit(to: SocketAddr, message: Vec<u8>) -> Transmit {
-        let (node, generation) = (crate::NodeId::new("a").unwrap(), crate::Generation(1));
-        Transmit { to, addressee: crate::Addressee { node, generation }, message }
+        let (node, generation) =
+            (crate::NodeId::new("a").unwrap(), crate::membership::Generation(1));
+        Transmit { to, addressee: crate::plumbing::Addressee { node, generation }, message }
     }
 
     fn delayed(link: DuplexStream) -> DuplexStream {

@@ -8,11 +8,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::live::hub::TEST_LEASE;
-use meshwork_protocol::encoding::{Halted, StepBackoff};
+use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::flow::REPLAYING;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::job::encoding::{Halted, StepBackoff};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
@@ -22,14 +22,16 @@ use meshwork_protocol::store::{
 use tokio::sync::oneshot;
 
 use crate::client::Client;
-use crate::handler::steps::store::{ReplaysEveryStep, StepStore};
-use crate::node::{Config, Mesh, MeshBuilder, StartError, Store};
-use crate::outcome::Outcome;
+use crate::handlers::steps::store::{ReplaysEveryStep, StepStore};
+use crate::jobs::outcome::Outcome;
+use crate::node::{Mesh, MeshBuilder, StartError};
+use crate::setup::config::Config;
+use crate::setup::placement::Placement;
+use crate::stores::store::Store;
 use crate::testing::clock::SimulatedClock;
 use crate::testing::context::ContextBuilder;
 use crate::testing::driver::TestDriver;
 use crate::testing::runtime::{block_on, like_a_node};
-use crate::wiring::placement::Placement;
 
 /// A node for tests, with manual job execution and a simulated clock.
 ///

@@ -22,7 +22,7 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::error::ApiError;
-use crate::node::read_secret;
+use crate::setup::config::keys::read_secret;
 use crate::web::audit;
 use crate::web::redaction::JobPart;
 use crate::web::user::{Principal, Role, User};

@@ -7,7 +7,7 @@ use meshwork_protocol::activity::{ByName, Flow, Histogram};
 use meshwork_protocol::id::NodeId;
 use serde::Serialize;
 
-use crate::node::Sample;
+use crate::monitoring::sample::Sample;
 use crate::web::source::Reading;
 
 /// The maximum number of points in a series, at one per second.

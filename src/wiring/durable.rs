@@ -11,9 +11,9 @@ use meshwork_actors::jobs::attempt::Polling;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::{Host, HostConfig};
-use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::job::handlers::HandlerSet;
 
-use crate::wiring::placement::Arbiters;
+use crate::setup::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::{self, UnstartedNode};

@@ -23,15 +23,15 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::deque::Dispatcher;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::steal::{RateLimit, Thief};
 use meshwork_protocol::sorted::SortedSet;
 use tokio::sync::watch;
 
-use crate::wiring::placement::Arbiters;
+use crate::setup::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::{self, UnstartedNode};

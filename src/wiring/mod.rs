@@ -12,7 +12,6 @@ mod membership;
 pub(crate) mod node;
 #[cfg(target_os = "linux")]
 pub(crate) mod passes;
-pub(crate) mod placement;
 pub(crate) mod record;
 mod shared;
 pub(crate) mod singletons;

@@ -37,9 +37,10 @@ use meshwork_protocol::store::{
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
-use crate::handler::enqueuer::Enqueuer;
-use crate::handler::steps::store::{NodeFlows, StepStore};
+use crate::handlers::enqueuer::Enqueuer;
+use crate::handlers::steps::store::{NodeFlows, StepStore};
 use crate::links::Links;
+use crate::setup::placement::Arbiters;
 use crate::wiring::durable::{self, DurableWiring};
 use crate::wiring::jobs::{self, JobWiring};
 pub(crate) use crate::wiring::jobs::{JobMachines, Setup as JobSetup};
@@ -47,7 +48,6 @@ pub(crate) use crate::wiring::membership::MembershipMachines;
 use crate::wiring::membership::{self, MembershipWiring};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
-use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring, WiringRecord};
 use crate::wiring::shared::Shared;
 use crate::wiring::singletons::Singletons;

@@ -20,7 +20,7 @@ use meshwork_actors::runtime::start::{DeathReporter, RunningActor, Unstarted};
 
 pub(super) use meshwork_actors::passes::messages::StopWorkers;
 
-use crate::wiring::placement::Arbiters;
+use crate::setup::placement::Arbiters;
 use crate::wiring::record::{CONTROL, WORK, Wiring, WiringRecord};
 
 /// The components of a process's pass actors.

@@ -11,7 +11,7 @@ use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use crate::wiring::placement::Arbiters;
+use crate::setup::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::UnstartedNode;

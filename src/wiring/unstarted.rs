@@ -23,7 +23,7 @@ use meshwork_actors::runtime::overseer::Overseer;
 use meshwork_actors::runtime::start::Unstarted;
 use meshwork_actors::singletons::SingletonRouter;
 
-use crate::wiring::placement::Arbiters;
+use crate::setup::placement::Arbiters;
 use crate::wiring::record::{ACTORS, CONTROL, TENANT, WORK, Wiring};
 
 pub(super) struct UnstartedNode {

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use meshwork::Mesh;
 #[cfg(target_os = "linux")]
-use meshwork::Passes;
-use meshwork::{Mesh, WiringRecord};
+use meshwork::passes::Passes;
+use meshwork::plumbing::WiringRecord;
 
 use crate::sources::workspace;
 

@@ -7,7 +7,7 @@ use crate::sources::{crates, texts};
 
 /// The modules that define the encodings for Rust, SQLite and PostgreSQL.
 const OWNERS: [&str; 3] = [
-    "protocol/src/encoding/",
+    "protocol/src/job/encoding/",
     "actors/src/store/sqlite/named.rs",
     "actors/src/store/postgres/schema/encodings.rs",
 ];
@@ -40,7 +40,7 @@ fn spellings() -> Vec<String> {
         all.push(format!("'{kind} "));
         all.extend(['"', '\'', '{', '%', '*'].map(|next| format!("\"{kind} {next}")));
     }
-    let phrases = include_str!("../../protocol/src/encoding/phrases.rs").split("\npub const ");
+    let phrases = include_str!("../../protocol/src/job/encoding/phrases.rs").split("\npub const ");
     all.extend(phrases.skip(1).map(|it| it.split('"').nth(1).unwrap().to_owned()));
     all
 }

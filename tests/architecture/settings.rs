@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use meshwork::Setting;
+use meshwork::setup::Setting;
 use meshwork_test_support::manual::assert_generated;
 use syn::{ImplItem, Item, Type, Visibility};
 

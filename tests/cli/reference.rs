@@ -1,6 +1,6 @@
 //! Checks the manual's list of commands against the help texts of the binary.
 
-use meshwork::Setting;
+use meshwork::setup::Setting;
 use meshwork_test_support::manual::assert_generated;
 use meshwork_test_support::released::Sandbox;
 

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use meshwork::{Mesh, Setting};
+use meshwork::Mesh;
+use meshwork::setup::Setting;
 use meshwork_test_support::released::{Facts, Sandbox, assert_nothing_removed};
 
 /// The keywords that settings accept as values.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork::Place;
+use meshwork::jobs::Place;
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork::JobState;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork_test_support::wait::eventually;
 use sentry::test::TestTransport;

@@ -45,7 +45,7 @@ async fn only_committed_jobs_run_with_postgres() {
     let server = Server::start(false);
     server.create("app", None);
     let url = server.tcp_url("app");
-    let options = meshwork::PostgresOptions::new(&url).unwrap();
+    let options = meshwork::stores::PostgresOptions::new(&url).unwrap();
     let other =
         shop::start(Store::postgres_with(options.clone().with_schema("other").unwrap())).await;
     let mesh = shop::start(Store::postgres_with(options)).await;

@@ -6,7 +6,7 @@ use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use meshwork::TenantMetrics;
+use meshwork::monitoring::TenantMetrics;
 use meshwork::prelude::*;
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::wait::{eventually, yield_until};

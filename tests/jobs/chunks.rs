@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::admin::JobState;
+use meshwork::limits::{LimitTarget, TenantOptions};
 use meshwork::prelude::*;
-use meshwork::{Chunk, ChunkResult, JobState, Limit, LimitTarget, MeshBuilder, TenantOptions};
+use meshwork::{Chunk, ChunkResult, Limit, MeshBuilder};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,9 @@
 //! Tests `Client`, which enqueues jobs without a node.
 
+use meshwork::Client;
+use meshwork::jobs::UntypedEnqueue;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{Client, UntypedEnqueue};
 
 #[test]
 fn a_client_works_on_plain_tokio_with_sqlite() {

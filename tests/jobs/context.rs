@@ -5,8 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use meshwork::handlers::{AttemptHook, AttemptResult};
+use meshwork::jobs::TraceContext;
+use meshwork::monitoring::JobEvent;
 use meshwork::prelude::*;
-use meshwork::{AttemptHook, AttemptResult, JobEvent, JobId, MeshBuilder, TraceContext};
+use meshwork::{JobId, MeshBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
@@ -83,7 +86,7 @@ async fn a_snooze_is_not_reported_or_counted_as_a_failure() {
         }
     };
     let record = mesh.job_details(ticket.id()).await.unwrap().unwrap();
-    assert_eq!(record.summary.state, meshwork::JobState::Scheduled);
+    assert_eq!(record.summary.state, meshwork::admin::JobState::Scheduled);
     assert_eq!((error, record.summary.error, record.errors), (None, None, vec![]));
     assert_eq!((mesh.metrics().jobs_retried, mesh.metrics().jobs_failed), (0, 0));
     mesh.shutdown(Duration::ZERO).await;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::JobId;
+use meshwork::jobs::UntypedEnqueue;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobId, UntypedEnqueue};
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc};

@@ -68,8 +68,8 @@ async fn actor_that_is_registered_once_handles_all_of_its_messages() {
         [(node().durable_actor::<Account>(), 5), (node().durable_actor_with::<Account>(nine), 9)]
     {
         let mesh = node.start().await.unwrap();
-        assert_eq!(mesh.ask(Account::message("ada", &Deposit(5))).await.unwrap(), 5);
-        let audit = mesh.ask(Account::message("ada", &Audit::Attempts)).await.unwrap();
+        assert_eq!(mesh.call(Account::message("ada", &Deposit(5))).await.unwrap(), 5);
+        let audit = mesh.call(Account::message("ada", &Audit::Attempts)).await.unwrap();
         assert_eq!(audit, [("bank".into(), attempts)].into());
         mesh.shutdown(mesh.drain_limit()).await;
     }
@@ -79,20 +79,20 @@ async fn actor_that_is_registered_once_handles_all_of_its_messages() {
 async fn submit_and_ask_accept_a_job_a_reference_and_a_request() {
     let deposit = async |Deposit(n), cx: JobContext| {
         if n == 1 {
-            cx.submit(Deposit(0)).await?;
+            cx.enqueue(Deposit(0)).await?;
         }
         Ok(n)
     };
     let test = TestMesh::start(node().job(deposit)).await.unwrap();
     let (mesh, client) = (test.mesh().clone(), test.client().await);
-    mesh.submit(Deposit(1)).await.unwrap();
-    client.submit(&Deposit(2)).await.unwrap();
-    mesh.submit(Enqueue::new(&Deposit(3)).priority(7)).await.unwrap();
+    mesh.enqueue(Deposit(1)).await.unwrap();
+    client.enqueue(&Deposit(2)).await.unwrap();
+    mesh.enqueue(Enqueue::new(&Deposit(3)).priority(7)).await.unwrap();
     assert_eq!(test.assert_enqueued(&Deposit(3)).await.priority, 7);
     assert_eq!(test.drain().await.succeeded, 4);
     // Spawning checks that the futures are `Send`.
     let asked = tokio::spawn(async move {
-        mesh.ask(&Deposit(4)).await.unwrap() + client.ask(Deposit(5)).await.unwrap()
+        mesh.call(&Deposit(4)).await.unwrap() + client.call(Deposit(5)).await.unwrap()
     });
     assert_eq!(test.run_until(asked).await.unwrap(), 9);
 }

@@ -4,11 +4,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::actors::StateError;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{
-    DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, StateError, Tenant,
-};
+use meshwork::{DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, Tenant};
 use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};

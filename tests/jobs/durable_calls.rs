@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::admin::JobState;
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
 use meshwork::{
-    CallError, DurableActor, DurableContext, Handles, JobId, JobState, Limit, LimitTarget,
-    MeshBuilder, StartError, Tenant,
+    CallError, DurableActor, DurableContext, Handles, JobId, Limit, MeshBuilder, StartError, Tenant,
 };
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::{is_unlinked, unless_unlinked};
@@ -517,7 +518,8 @@ async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler(
         let a = shop.builder("a").job(flow).actor::<Till, Audit>().start().await.unwrap();
         a.call(Till::message("k", &Audit)).await.unwrap();
         a.enqueue(Enqueue::new(&Export { calls: false })).await.unwrap();
-        let filter = meshwork::JobFilter { handler: "pay".parse().ok(), ..Default::default() };
+        let filter =
+            meshwork::admin::JobFilter { handler: "pay".parse().ok(), ..Default::default() };
         let list = async || a.jobs(filter.clone(), None, 9).await.unwrap().jobs;
         eventually("all are stored", async || list().await.len() == 4).await;
         for job in list().await {
@@ -583,7 +585,7 @@ async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_k
 #[test_macros::actix]
 async fn load_shedding_rejects_actor_messages_of_an_overloaded_tenant() {
     let shop = Shop::new();
-    let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
+    let impatient = meshwork::limits::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient).job(export);
     let a = node.actor::<Till, Pay>().start().await.unwrap();
     let ids = [JobId::new(), JobId::new(), JobId::new()];
@@ -608,7 +610,7 @@ async fn load_shedding_rejects_actor_messages_of_an_overloaded_tenant() {
 #[test_macros::actix]
 async fn load_shedding_rejects_calls_only_to_the_overloaded_actor() {
     let shop = Shop::new();
-    let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
+    let impatient = meshwork::limits::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient);
     let a = node.actor::<Till, Pay>().start().await.unwrap();
     let first = a.enqueue(to("k", &Pay::Later)).await.unwrap();

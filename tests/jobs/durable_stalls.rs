@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use meshwork::durable_actors::ActorStall;
+use meshwork::actors::ActorStall;
 use meshwork::prelude::*;
 use meshwork::{CallError, Client, JobId, MeshBuilder};
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,11 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use meshwork::admin::JobState;
 use meshwork::flows::SendFirstOf;
 use meshwork::prelude::*;
 use meshwork::testing::{self, TestMesh};
-use meshwork::{
-    Batch, EnqueueError, JobId, JobState, MeshBuilder, SendSignal, Signal, SignalError,
-};
+use meshwork::{Batch, EnqueueError, JobId, MeshBuilder, SendSignal, Signal, SignalError};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient};
@@ -863,7 +862,7 @@ async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
 #[test_macros::actix]
 async fn rewind_to_an_interrupted_step_does_not_rerun_an_earlier_failed_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
-        let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card"))) };
+        let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card").to_string())) };
         cx.step("card", card).await.unwrap_err();
         let wallet = async {
             assert_eq!(step(&cx, "wallet").await?, 2);

@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{Limit, LimitTarget, MeshBuilder};
+use meshwork::{Limit, MeshBuilder};
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::generated::handler::node;
 use meshwork_test_support::generated::harness::{

@@ -146,7 +146,7 @@ async fn failed_assert_enqueued_lists_actual_jobs() {
 #[test_macros::actix]
 async fn test_mesh_accepts_production_builder_without_using_its_resources() {
     let folder = tempfile::tempdir().unwrap();
-    let node = || Mesh::builder("a").passes(meshwork::Passes::builder(folder.path()));
+    let node = || Mesh::builder("a").passes(meshwork::passes::Passes::builder(folder.path()));
     let transacted = async |_: Step, _: meshwork::PgTransaction| Ok(0);
     for node in [node().job(transacted), node().job_in_workers::<Step>(JobOptions::new())] {
         let test = TestMesh::start(node).await.unwrap();

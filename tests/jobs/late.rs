@@ -204,7 +204,7 @@ async fn overdue_sleep_in_an_unpolled_stream_blocks_no_other_step() {
 async fn failed_step_is_not_retried_once_its_fallback_step_has_started() {
     for (panics, is_joined) in [(false, false), (true, false), (false, true), (true, true)] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
-            let card = async { Err::<(), _>(JobError::retry(log(&cx).add("card"))) };
+            let card = async { Err::<(), _>(JobError::retry(log(&cx).add("card").to_string())) };
             let card = cx.step("card", card);
             if is_joined {
                 drop(tokio::join!(cx.sleep("nap", HOUR), card));

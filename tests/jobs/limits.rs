@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::Limit;
+use meshwork::limits::{InvalidLimit, LimitError, LimitTarget};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{InvalidLimit, Limit, LimitError, LimitTarget};
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 

@@ -9,8 +9,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use actix::{Actor, ResponseFuture};
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{FirstOf, JobState, SendSignal};
+use meshwork::{FirstOf, SendSignal};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient};

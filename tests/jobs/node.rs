@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use meshwork::admin::JobState;
+use meshwork::handlers::{DataType, FromAttempt};
+use meshwork::messages::Await;
 use meshwork::prelude::*;
-use meshwork::{
-    Await, DataType, FromAttempt, JobFailed, JobId, JobState, OutcomeError, SqliteOptions,
-    StoreClock,
-};
+use meshwork::stores::{SqliteOptions, StoreClock};
+use meshwork::{JobFailed, JobId, OutcomeError};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -384,7 +385,7 @@ async fn custom_extractor_reads_job_context() {
 #[test_macros::actix]
 async fn zero_setting_either_works_or_fails_with_an_error_naming_the_setting() {
     let mut accepted = Vec::new();
-    for setting in meshwork::Setting::all() {
+    for setting in meshwork::setup::Setting::all() {
         let (key, default) = (setting.key(), setting.default());
         let is_number = default.trim_matches('"').starts_with(|it: char| it.is_ascii_digit());
         let zero = if default.starts_with('"') { "0s" } else { "0" };

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::MeshBuilder;
+use meshwork::admin::QueueError;
 use meshwork::prelude::*;
-use meshwork::{MeshBuilder, QueueError};
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;

@@ -3,10 +3,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use meshwork::admin::JobState;
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobId, JobState, SendSignal, Signal};
+use meshwork::{JobId, SendSignal, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 

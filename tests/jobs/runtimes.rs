@@ -224,9 +224,9 @@ fn every_kind_of_error_keeps_its_causes() {
     let (error, text) = (|| Upload(io::Error::other("quota")), "upload failed: quota");
     let now = SystemTime::now();
     assert_eq!(JobError::from(error()), JobError::retry(text));
-    assert_eq!(JobError::permanent_from(error()), JobError::permanent(text));
-    assert_eq!(JobError::retry_after_from(HOUR, error()), JobError::retry_after(HOUR, text));
-    assert_eq!(JobError::retry_at_from(now, error()), JobError::retry_at(now, text));
+    assert_eq!(JobError::permanent(error()), JobError::permanent(text));
+    assert_eq!(JobError::retry_after(HOUR, error()), JobError::retry_after(HOUR, text));
+    assert_eq!(JobError::retry_at(now, error()), JobError::retry_at(now, text));
     assert_eq!(JobError::permanent(anyhow::Error::new(error())), JobError::permanent(text));
 }
 

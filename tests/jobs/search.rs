@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork::OutcomeError;
+use meshwork::admin::{JobQuery, JobStatus};
 use meshwork::prelude::*;
-use meshwork::{JobQuery, JobStatus, OutcomeError};
 use serde::{Deserialize, Serialize};
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, Running};
 use futures_util::future::join_all;
-use meshwork::durable_actors::SingletonError;
+use meshwork::actors::SingletonError;
 use meshwork::testing::{Link, LinkTable};
 use meshwork::{Mesh, MeshBuilder, Singleton, SingletonContext, SingletonMessage};
 use meshwork_test_support::unless_unlinked;

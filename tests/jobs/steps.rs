@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join3, try_join_all};
+use meshwork::MeshBuilder;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::testing::{self, TestMesh};
-use meshwork::{JobState, MeshBuilder};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 

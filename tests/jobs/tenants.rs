@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use meshwork::TenantOptions;
+use meshwork::limits::TenantOptions;
 use meshwork::prelude::*;
 use meshwork_test_support::wait::yield_until;
 use serde::{Deserialize, Serialize};

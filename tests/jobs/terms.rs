@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use meshwork::MeshBuilder;
+use meshwork::admin::{JobFilter, JobState};
 use meshwork::prelude::*;
-use meshwork::{JobFilter, JobState, MeshBuilder};
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

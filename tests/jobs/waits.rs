@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use meshwork::admin::JobState;
+use meshwork::handlers::{Middleware, Next};
+use meshwork::jobs::JobUpdate;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{
-    FirstOf, JobId, JobState, JobUpdate, MeshBuilder, Middleware, Next, SendSignal, Signal,
-    SignalError,
-};
+use meshwork::{FirstOf, JobId, MeshBuilder, SendSignal, Signal, SignalError};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;

@@ -75,7 +75,7 @@ async fn question_mark_passes_on_a_permanent_error() {
         Ok("x".parse::<u8>().map(drop).map_err(|_| JobError::permanent("declined"))?)
     }
     let test = TestMesh::start(Mesh::builder("a").job(AnyError(pay))).await.unwrap();
-    test.mesh().submit(Pay).await.unwrap();
+    test.mesh().enqueue(Pay).await.unwrap();
     assert_eq!(test.drain().await.dead, ["declined"]);
 }
 

@@ -14,8 +14,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use meshwork::membership::{Change, MemberState};
+use meshwork::monitoring::MetricsSnapshot;
 use meshwork::prelude::*;
-use meshwork::{Change, MemberState, MetricsSnapshot};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::job::JobState;
 use meshwork_test_support::{folder_in_memory, role, sized};

@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 
 use actix::clock::sleep;
 use actix::{Actor, Arbiter, ArbiterHandle, Context, Handler, Recipient, System};
+use meshwork::membership::Change;
+use meshwork::messages::SubscribeMembership;
+use meshwork::monitoring::MetricsSnapshot;
+use meshwork::plumbing::{Connector, Links, Transmit};
 use meshwork::prelude::*;
 use meshwork::testing::{Link, LinkTable};
-use meshwork::{Change, Connector, Links, MetricsSnapshot, SubscribeMembership, Transmit};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
@@ -96,7 +99,7 @@ impl Cluster {
             let placement = placement.work(shared.clone()).tenant(shared.clone());
             let mesh = Mesh::builder(format!("n{number}"))
                 .store(Store::shared(store.clone()))
-                .keys([meshwork::Key::from_bytes(&[1; 32])])
+                .keys([meshwork::encryption::Key::from_bytes(&[1; 32])])
                 .swim(scenario.swim())
                 .lease_term(Duration::from_secs(120))
                 .poll_interval(Duration::from_secs(60))

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use meshwork::admin::{JobScope, JobState};
+use meshwork::membership::{Change, Tags};
+use meshwork::messages::SubscribeMembership;
+use meshwork::monitoring::{JobEvent, MetricsSnapshot};
 use meshwork::prelude::*;
-use meshwork::{
-    Change, JobEvent, JobId, JobScope, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership,
-    Tags, Tenant,
-};
+use meshwork::{JobId, MeshBuilder, Tenant};
 use meshwork_actors::runtime::start::{DeathReporter, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
@@ -660,7 +661,7 @@ async fn superseded_node_stops_without_reregistering() {
     let mesh = node("frozen", &Store::shared(handle.clone())).lease_term(Duration::from_secs(2));
     let mesh = mesh.start().await.unwrap();
     // Register a replacement, as if the node had been frozen.
-    let at_least = meshwork::Generation(1);
+    let at_least = meshwork::membership::Generation(1);
     let (node, gossip, over) = (mesh.id().clone(), None, None);
     let replacement = Register {
         node,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use meshwork::MeshBuilder;
+use meshwork::membership::{NodeState, NodeStatus};
 use meshwork::prelude::*;
-use meshwork::{MeshBuilder, NodeState, NodeStatus};
 use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};

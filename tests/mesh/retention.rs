@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use meshwork::{Mesh, Retention, Store};
+use meshwork::stores::Retention;
+use meshwork::{Mesh, Store};
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::jobs::retention::SWEEP_MAX;
 use meshwork_protocol::store::jobs::retention::policy::Policy;
@@ -70,7 +71,7 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
         mesh.lookup(vec![id(kept), id(kept + 1)]).await.unwrap().is_empty()
     })
     .await;
-    assert_eq!(mesh.counts().await.unwrap().of(meshwork::JobState::Succeeded), kept);
+    assert_eq!(mesh.counts().await.unwrap().of(meshwork::admin::JobState::Succeeded), kept);
 }
 
 #[test_macros::actix]

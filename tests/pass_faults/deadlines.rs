@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use meshwork::JobEvent;
+use meshwork::monitoring::JobEvent;
 use meshwork::passes::{ClientOptions, Pass, PassClient, PassOutcome, Passes};
 use meshwork::prelude::{Delivery, JobOptions, Mesh, Outcome};
 use meshwork_test_support::harness::{self, Named};

@@ -100,7 +100,7 @@ fn program(_: &[&str]) {
 /// deadline.
 fn application(words: &[&str]) {
     actix_rt::System::new().block_on(async {
-        let builder = meshwork::Passes::builder(words[0]).registry(registry()).workers(1);
+        let builder = meshwork::passes::Passes::builder(words[0]).registry(registry()).workers(1);
         builder.start().await.unwrap().stopped().await;
     });
 }

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{env, fs, panic, thread};
 
 use fastrand::Rng;
-use meshwork::{Client, JobQuery, JobStatus, Tenant};
+use meshwork::admin::{JobQuery, JobStatus};
+use meshwork::{Client, Tenant};
 use meshwork_test_support::{program, wait};
 
 use self::database::Database;

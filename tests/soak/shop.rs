@@ -6,10 +6,11 @@
 use std::fs::File;
 use std::time::Duration;
 
+use meshwork::periodic::CatchUp;
 use meshwork::prelude::*;
+use meshwork::stores::Retention;
 use meshwork::{
-    CatchUp, Chunk, ChunkResult, DurableActor, DurableContext, Handles, Limit, MeshBuilder,
-    Retention, Schedule, Signal,
+    Chunk, ChunkResult, DurableActor, DurableContext, Handles, Limit, MeshBuilder, Schedule, Signal,
 };
 use serde::{Deserialize, Serialize};
 

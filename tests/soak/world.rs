@@ -4,9 +4,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use fastrand::Rng;
-use meshwork::{
-    Client, DurableActor, FoundJob, JobId, JobQuery, JobStatus, SendSignal, SignalError,
-};
+use meshwork::admin::{FoundJob, JobQuery, JobStatus};
+use meshwork::{Client, DurableActor, JobId, SendSignal, SignalError};
 use meshwork_test_support::program;
 use tokio::time::{Instant, sleep, sleep_until};
 

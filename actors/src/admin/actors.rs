@@ -5,8 +5,8 @@ use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
     ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,
 };
-use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::job::encoding::TimerOrigin;
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::inspect::actors::{ActorRow, ReadActors};
 use meshwork_protocol::store::jobs::serial_chunks::{

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
-use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sorted::SortedSet;
@@ -22,6 +21,7 @@ use meshwork_protocol::store::{
     JobQuery, JobStatus, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,
     StoreResult,
 };
+use meshwork_protocol::wire::hint::Hint;
 
 use super::Admin;
 use crate::jobs::detached::origin;

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::ops::Not;
 
 use meshwork_protocol::classify;
-use meshwork_protocol::encoding::MailKind;
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::encoding::MailKind;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::redaction::ChildHandlers;
 use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};

@@ -31,12 +31,12 @@ use actix::prelude::*;
 use futures_util::future::AbortHandle;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
 use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::state::StateKey;
+use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::{oneshot, watch};
 

@@ -16,11 +16,11 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture, Shared};
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::Generation;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::jobs::bounds::LONG_POLL;
 use meshwork_protocol::jobs::executor::Serial;
 use meshwork_protocol::time::Instant;
-use meshwork_protocol::trace::TraceContext;
 use tokio::sync::{mpsc, watch};
 
 use crate::jobs::runner::{Attempt, HandlerRunner, Handlers};

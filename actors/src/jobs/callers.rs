@@ -3,10 +3,10 @@
 use actix::prelude::*;
 use meshwork_protocol::store::StoreError;
 
-use crate::jobs::batch::{Batch, BatchOfHandler, Tickets};
 use crate::jobs::deque_owner::DequeOwner;
-use crate::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use crate::jobs::messages::CheckJob;
+use crate::request::batch::{Batch, BatchOfHandler, Tickets};
+use crate::request::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
 use crate::runtime::task::SpawnedResponse;

@@ -37,8 +37,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
     add_newcomers,
@@ -47,8 +47,8 @@ use meshwork_protocol::jobs::host_event::HostEvent;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::jobs::placement::EnqueueRefusal;
 use meshwork_protocol::jobs::roles::PeerProfile;
-use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::SortedSet;
@@ -59,7 +59,6 @@ use meshwork_protocol::store::{
 use tokio::sync::{oneshot, watch};
 
 pub use self::requests::StoreRecipients;
-use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, HostEvents, JobEvent,
     LowWater, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
@@ -69,6 +68,7 @@ use crate::jobs::records;
 use crate::membership::hints::Hints;
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{LinksChanged, MembershipChanged, Nudged, Surveyed};
+use crate::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;

@@ -4,9 +4,9 @@ use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
-use super::batch::{Batch, Tickets};
-use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use crate::request::batch::{Batch, Tickets};
 use crate::request::checks::{checked_job, checked_requests};
+use crate::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meshwork_protocol::job::ClaimedJob;
-use meshwork_protocol::queue::queue_name;
+use meshwork_protocol::job::queue::queue_name;
 
 use crate::jobs::records::ErrorLog;
 use crate::runtime::clock::unix_ms;

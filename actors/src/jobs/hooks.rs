@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::encoding::StepBackoff;
+use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::Instant;
 

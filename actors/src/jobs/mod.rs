@@ -18,5 +18,3 @@ pub mod stealer;
 pub mod steps;
 pub mod tenant_executor;
 pub mod tenant_shard;
-
-pub use crate::request::{batch, enqueue};

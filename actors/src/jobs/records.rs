@@ -5,15 +5,15 @@ use std::time::Duration;
 use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{NodeId, Tenant};
+use meshwork_protocol::job::queue::queue_name;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::deque::{DequeCounters, InsertPlan, ServiceChange};
 use meshwork_protocol::jobs::failures::{FailureKind, JobFailure};
 use meshwork_protocol::jobs::quarantine::QuarantineChange;
-use meshwork_protocol::queue::queue_name;
 use meshwork_protocol::store::Inserted;
 
-use crate::jobs::enqueue::UntypedEnqueue;
 use crate::jobs::messages::JobEvent;
+use crate::request::enqueue::UntypedEnqueue;
 use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;

@@ -157,7 +157,7 @@ pub(crate) mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     use meshwork_protocol::id::{Generation, Incarnation, NodeId};
-    use meshwork_protocol::load::Load;
+    use meshwork_protocol::member::load::Load;
     use meshwork_protocol::member::{Member, MemberState};
     use tokio::net::TcpStream;
 

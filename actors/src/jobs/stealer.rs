@@ -27,8 +27,8 @@ use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::steal::{
     AskError, Effect, Input, StealCounters, Thief, TransferError,
 };
-use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::member::Member;
+use meshwork_protocol::member::links::LinkObservation;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::store::{
     ClaimsOf, Holdings, StoreError, StoreResult, Transfer, Transferred,
@@ -379,8 +379,8 @@ mod tests {
 
     use meshwork_protocol::id::Incarnation;
     use meshwork_protocol::jobs::steal::StealConfig;
-    use meshwork_protocol::load::{Load, LoadReport};
     use meshwork_protocol::member::MemberState;
+    use meshwork_protocol::member::load::{Load, LoadReport};
     use meshwork_protocol::membership::MembershipEvent;
     use meshwork_protocol::time::Instant;
     use meshwork_protocol::transport::handshake::Port;

@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
-use meshwork_protocol::encoding::StepBackoff;
 use meshwork_protocol::id::{Generation, JobId, Owner};
+use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::sorted::SortedSet;

@@ -22,7 +22,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
 use meshwork_protocol::bounds::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX};
 use meshwork_protocol::id::Generation;
-use meshwork_protocol::links::LinkObservation;
+use meshwork_protocol::member::links::LinkObservation;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::transport::datagrams::{Datagrams, IncomingDatagram};
 use meshwork_protocol::transport::handshake::Port;

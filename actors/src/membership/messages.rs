@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
-use meshwork_protocol::links::{LinkObservation, Links};
-use meshwork_protocol::load::LoadReport;
+use meshwork_protocol::member::links::{LinkObservation, Links};
+use meshwork_protocol::member::load::LoadReport;
+use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{
     ChangedRecords, MembershipEvent, MembershipSnapshot, ProbeVerdict, ReceivedGossip,
 };
-use meshwork_protocol::nudge::Nudge;
-use meshwork_protocol::survey::Survey;
-use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 use meshwork_protocol::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
+use meshwork_protocol::wire::hint::Hint;
+use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::stream::{GossipResponse, Request};
+use meshwork_protocol::wire::survey::Survey;
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
 

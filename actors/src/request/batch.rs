@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use actix::prelude::*;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::trace::TraceContext;
+use meshwork_protocol::job::trace::TraceContext;
 
 use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
 

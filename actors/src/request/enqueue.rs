@@ -11,15 +11,15 @@ use actix::prelude::*;
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
 use meshwork_protocol::store::jobs::defaults::Inherits;
 pub use meshwork_protocol::store::jobs::defaults::MAX_ATTEMPTS_DEFAULT;
 use meshwork_protocol::store::limits::rules::{excerpt, is_limit_key};
-use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use meshwork_protocol::encoding::phrases::AS_JSON;
 #[cfg(doc)]
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::{HandlerName, NameError, Tenant};
+use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::jobs::bounds::INSERTS_MAX;
 use meshwork_protocol::jobs::placement::{EnqueueRefusal, PREREQUISITES_MAX};
 use meshwork_protocol::store::StoreError;
@@ -131,7 +131,7 @@ pub enum EnqueueError {
     Store(#[from] StoreError),
     /// The metadata is invalid.
     #[error(transparent)]
-    Metadata(#[from] meshwork_protocol::metadata::MetadataError),
+    Metadata(#[from] meshwork_protocol::job::metadata::MetadataError),
 }
 
 /// Prints the same text as `Display`, because `unwrap` and `main` show errors with `Debug`.

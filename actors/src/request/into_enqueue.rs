@@ -4,7 +4,7 @@ use super::enqueue::{Enqueue, Job};
 
 /// A job of type `J`, a reference to one, or an [`Enqueue`] that adds options to one.
 ///
-/// `Mesh::submit` and `Mesh::ask` accept all three.
+/// `enqueue` and `call` accept all three.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a job",
     note = "pass a value that implements `Job`, a reference to one, or an `Enqueue`"

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName};
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Overrides, RetryPolicy};
 use meshwork_protocol::jobs::bounds::INSERTS_MAX;
 use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
 use meshwork_protocol::released::Terms;
-use meshwork_protocol::trace::TraceContext;
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};

@@ -1,9 +1,9 @@
 //! The [`Signal`] trait, the request that sends a signal, and its JSON and SQL forms.
 
 use meshwork_protocol::bounds::KEY_BYTES_MAX;
-use meshwork_protocol::encoding::phrases::AS_JSON;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
+use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::store::flows::signals::{
     PostSignal, Posted, Receiver, SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX,
 };

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::links::Links;
-use meshwork_protocol::process::ProcessId;
+use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::member::links::Links;
+use meshwork_protocol::member::process::ProcessId;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::mesh_identity::MeshIdentity;

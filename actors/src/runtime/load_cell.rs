@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use meshwork_protocol::load::Load;
+use meshwork_protocol::member::load::Load;
 
 /// The counts that make up a node's load. Each count is written by only one actor.
 #[derive(Debug, Default)]

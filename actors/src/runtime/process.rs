@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 
-use meshwork_protocol::process::{ProcessId, ProcessToken};
+use meshwork_protocol::member::process::{ProcessId, ProcessToken};
 
 use crate::platform::{files, procfs};
 use crate::runtime::clock::unix_ms;

@@ -15,7 +15,7 @@ mod spans {
     use std::sync::OnceLock;
     use std::time::{Duration, SystemTime};
 
-    use meshwork_protocol::trace::TraceContext;
+    use meshwork_protocol::job::trace::TraceContext;
     use opentelemetry::global::{BoxedSpan, BoxedTracer};
     use opentelemetry::trace::{Span, SpanContext, Status, TraceContextExt, Tracer};
     use opentelemetry::{Context, KeyValue, SpanId, TraceFlags, TraceId};
@@ -110,7 +110,7 @@ mod spans {
     use std::fmt::Display;
     use std::time::Duration;
 
-    use meshwork_protocol::trace::TraceContext;
+    use meshwork_protocol::job::trace::TraceContext;
 
     #[inline]
     pub fn is_enabled() -> bool {

@@ -19,8 +19,8 @@ use meshwork_protocol::durable::singleton::candidate::{
     Config, Effect, Input, Reading, SingletonCandidate,
 };
 use meshwork_protocol::durable::singleton::wire::Reply;
-use meshwork_protocol::encoding::phrases::PANICKED;
 use meshwork_protocol::id::Generation;
+use meshwork_protocol::job::encoding::phrases::PANICKED;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::LeaseOf;
 use meshwork_protocol::store::actors::state::State;

@@ -7,9 +7,9 @@
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreTime};
+use meshwork_protocol::wire::nudge::Nudge;
 use tokio::sync::mpsc;
 
 use super::bounds::MAILBOX_MAX;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actix_rt::time::timeout;
 use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
 use meshwork_protocol::id::Generation;
-use meshwork_protocol::process::ProcessToken;
+use meshwork_protocol::member::process::ProcessToken;
 use meshwork_protocol::store::{LeaseOf, LeaseRow};
 use meshwork_protocol::transport::link_group::LinkGroup;
 use meshwork_protocol::wire::datagram::Sender;

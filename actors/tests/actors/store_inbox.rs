@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::json::{read_jobs, write_job};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Recorded, Terms};

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::bounds::STATE_BYTES_MAX;
 use super::fields::{Comparison, Observations, UnknownFields};
 use super::record::{StoredActor, Timers};
-use crate::encoding::phrases::CANNOT_ROUND_TRIP;
+use crate::job::encoding::phrases::CANNOT_ROUND_TRIP;
 use crate::sorted::SortedSet;
 
 /// The maximum size of a record with its unknown fields, chosen so that it fits into a parcel.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::PARCEL_BYTES_MAX;
-use crate::defaults::Inherits;
 use crate::id::{QueueName, Tenant};
+use crate::job::defaults::Inherits;
+use crate::job::metadata::Metadata;
+use crate::job::trace::TraceContext;
 use crate::job::{Due, JobSpec, Overrides, RetryPolicy, Terms};
-use crate::metadata::Metadata;
 use crate::store::StoreError;
-use crate::trace::TraceContext;
 use crate::wire::codec;
 
 /// A message between two hosts. Any of them may be lost.

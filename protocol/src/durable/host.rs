@@ -35,8 +35,9 @@ use super::record::type_of;
 use super::stranded::Stranded;
 use super::turn_slots::TurnSlots;
 use crate::fair::{NodeGates, Overload, Sharing};
-use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, JobId, NodeId, Owner, Tenant};
+use crate::job::handlers::HandlerSet;
+use crate::job::queue::HandlerQueue;
 use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
 use crate::jobs::audit::Audit;
 use crate::jobs::host_event::{HostEvent, MeshView};
@@ -44,13 +45,12 @@ use crate::jobs::notice::Notice;
 use crate::jobs::placement::KnownHandlers;
 use crate::jobs::polling::PollConfig;
 use crate::machine::Machine;
-use crate::nudge::Nudge;
-use crate::queue::HandlerQueue;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, Lookup, NextDue, Start};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// The maximum number of messages in one claim request. A larger request would delay the calls that
 /// the store commits together with it.

@@ -17,11 +17,11 @@ use crate::jobs::deque::permits::PermitTracker;
 use crate::jobs::host_event::MeshView;
 use crate::jobs::notice::Notice;
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
-use crate::nudge::Nudge;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// The minimum interval between claim requests while they find no messages. Most notifications that
 /// trigger a request are about ordinary jobs.

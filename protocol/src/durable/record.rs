@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::fields::ShelvedFields;
-use crate::encoding::TimerOrigin;
 use crate::id::{JobId, NodeId};
+use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::NewJob;

@@ -7,8 +7,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::bounds::UNREADABLE_STATE_DELAY;
-use crate::encoding::Unreadable;
 use crate::id::{HandlerName, JobId, QueueName};
+use crate::job::encoding::Unreadable;
 use crate::store::JobSummary;
 use crate::store::inspect::waits::WaitReason;
 use crate::time::Instant;

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoded::{Codec, Decoded};
 use super::record::Timers;
-use crate::encoding::TimerOrigin;
 use crate::id::{JobId, Owner};
+use crate::job::encoding::TimerOrigin;
 use crate::job::{AttemptEnd, ClaimedJob};
 use crate::store::NewJob;
 use crate::store::actors::state::StateKey;

@@ -14,7 +14,7 @@ use super::bounds::TURNS_MAX;
 use crate::fair::{ClaimFilter, NodeGates, Sharing};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
-use crate::queue::HandlerQueue;
+use crate::job::queue::HandlerQueue;
 use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;

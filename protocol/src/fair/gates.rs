@@ -16,9 +16,9 @@ use std::time::Duration;
 use super::bounds::GATES_MAX;
 use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{HandlerName, QueueName, Tenant};
+use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
+use crate::job::queue::{HandlerQueue, QueueSet};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
-use crate::queue::{HandlerQueue, QueueSet};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 

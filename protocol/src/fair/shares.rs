@@ -29,10 +29,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::bounds::{BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
-use crate::ewma::ewma;
 use crate::id::{JobId, Tenant};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use crate::time::ewma::ewma;
 
 /// The most slot time that a tenant is charged in advance for one job. The rest is charged while
 /// the job runs, so that one long job does not delay the tenant's next one for long.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
-use crate::encoding::Suspension;
+use crate::job::encoding::Suspension;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;

@@ -28,8 +28,8 @@ use std::time::Duration;
 
 use super::bounds::{STARTED_AHEAD_WAIT, WORK_AHEAD};
 use crate::bounds::JOBS_AHEAD_MAX;
-use crate::ewma::ewma;
 use crate::fair::bounds::BATCH_SERVICE_MAX;
+use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
 
 /// The amount of work that one claim takes from a store with a backlog. It spreads the fixed cost

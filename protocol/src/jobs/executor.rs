@@ -63,12 +63,12 @@ use crate::fair::{BlockedKinds, Contention};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
-use crate::nudge::Nudge;
-use crate::peers::Peers;
+use crate::routing::peers::Peers;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::fair_queue::sole_tenant;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
+use crate::wire::nudge::Nudge;
 
 /// If the store rejects a job's result, the store's error is recorded instead. This is the maximum
 /// number of characters kept from that error.

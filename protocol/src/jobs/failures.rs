@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::encoding::Halted;
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
+use crate::job::encoding::Halted;
 use crate::sorted::SortedMap;
 
 /// The time between two summaries.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::notice::Notice;
 use super::roles::Roles;
-use crate::handlers::HandlerSet;
 use crate::id::NodeId;
 use crate::job::JobSpec;
+use crate::job::handlers::HandlerSet;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
-use crate::nudge::Nudge;
-use crate::peers::Peers;
-use crate::router::Router;
+use crate::routing::peers::Peers;
+use crate::routing::router::Router;
 use crate::sorted::SortedMap;
+use crate::wire::nudge::Nudge;
 
 /// A node's view of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]

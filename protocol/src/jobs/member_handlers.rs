@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
 use crate::job::JobSpec;
-use crate::peers::Peers;
+use crate::job::handlers::{HandlerSet, HandlersDigest};
+use crate::routing::peers::Peers;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::HandlerQueue;
 use crate::time::Instant;

@@ -2,9 +2,9 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::hint::Hint;
 use crate::id::{HandlerName, JobId, NodeId};
-use crate::nudge::Nudge;
+use crate::wire::hint::Hint;
+use crate::wire::nudge::Nudge;
 
 /// A notification from a store to its node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -36,13 +36,13 @@ use self::recent::OutcomeCache;
 use self::watches::{OwnWatches, Watchers};
 use super::bounds::{AWAITS_MAX, EARLY_LOOKUP_TICK, OUTCOME_POLL, WATCH_TERM};
 use crate::bounds::FINISHED_IDS_MAX;
-use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::machine::Machine;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
+use crate::wire::hint::Hint;
 
 /// The minimum interval between notifications of finished jobs. Each notification goes to the node
 /// that accepted the jobs. The first notification is sent at once, because a caller may be waiting

@@ -34,12 +34,12 @@ use self::wakes::WakeLimiter;
 use super::bounds::ANNOUNCE_EVERY;
 use super::notice::Notice;
 use super::roles::Roles;
-use crate::backoff::backoff;
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Permit};
-use crate::nudge::Nudge;
 use crate::store::Upcoming;
 use crate::time::Instant;
+use crate::time::backoff::backoff;
+use crate::wire::nudge::Nudge;
 
 /// How long a node polls quickly after an announcement. Further jobs go unannounced for
 /// [`ANNOUNCE_EVERY`], and the rest of the time lets the last of their transactions commit.

@@ -25,14 +25,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::backoff::backoff;
 use crate::id::{HandlerName, NodeId, Tenant};
+use crate::job::obstacle::ExcludedJobs;
 use crate::job::{ClaimedJob, JobSpec};
-use crate::obstacle::ExcludedJobs;
-use crate::peers::Peers;
+use crate::routing::peers::Peers;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
+use crate::time::backoff::backoff;
+use crate::wire::survey::{AttemptTally, JobScope, Survey};
 
 /// The number of attempts per handler whose results a node remembers, to compare failure rates.
 const ATTEMPTS_REMEMBERED: usize = 64;

@@ -12,13 +12,13 @@
 //! | reruns crash suspects | the group's last member | The poller should stay available. |
 //! | looks for unserved handlers | the mesh's first member | The answer is the same for all groups. |
 //!
-//! [Unlinked](crate::links) nodes count as members. However, a node never relies on an unlinked
+//! [Unlinked](crate::member::links) nodes count as members. However, a node never relies on an unlinked
 //! peer for the first two roles, because that peer's crash would go unnoticed for most of a lease
 //! term.
 
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
-use crate::links::Links;
+use crate::job::handlers::{HandlerSet, HandlersDigest};
+use crate::member::links::Links;
 use crate::member::{Member, MemberState};
 use crate::sorted::{SortedMap, SortedSet};
 

@@ -1,7 +1,7 @@
 //! The error of publishing and subscribing.
 
 use super::bounds::{BACKLOG_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, TENANT_SHARES};
-use crate::encoding::phrases::{AS_JSON, CANNOT_BE_DECODED};
+use crate::job::encoding::phrases::{AS_JSON, CANNOT_BE_DECODED};
 use crate::store::StoreError;
 
 /// The maximum number of subscribers to one subject in one process. It is bounded because each

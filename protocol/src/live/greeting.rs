@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::directory::PeerListing;
 use super::effect::{Effect, Effects};
 use super::frame::HubFrame;
-use crate::hint::is_client;
 use crate::id::{Generation, NodeId};
 use crate::sorted::SortedSet;
 use crate::time::Instant;
+use crate::wire::hint::is_client;
 
 /// How long a new node waits for registrations. That leaves time for several rounds of resending.
 pub(super) const GREETING_WAIT: Duration = Duration::from_secs(20);

@@ -5,12 +5,12 @@
 
 use std::net::SocketAddr;
 
-use crate::backoff::backoff;
 use crate::bounds::LEASES_MAX;
 use crate::id::Owner;
 use crate::membership::SwimConfig;
 use crate::sorted::{OrderBy, SortedMap};
 use crate::time::Instant;
+use crate::time::backoff::backoff;
 
 /// The maximum number of unknown nodes that are dialled each time the store lists its leases. One
 /// dial would not be enough, because some nodes may have crashed. The maximum is kept small because

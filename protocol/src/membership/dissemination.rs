@@ -160,11 +160,11 @@ mod tests {
 
     use super::*;
     use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, NAME_BYTES_MAX, PLAIN_MEMBER_BYTES_MAX};
-    use crate::handlers::HandlersDigest;
     use crate::id::{Generation, Incarnation};
-    use crate::load::{Load, LoadReport};
+    use crate::job::handlers::HandlersDigest;
     use crate::member::MemberState;
-    use crate::tags::Tags;
+    use crate::member::load::{Load, LoadReport};
+    use crate::member::tags::Tags;
     use crate::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;
     use crate::wire::datagram::{Datagram, DatagramBody, Sender};
 

@@ -404,8 +404,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::handlers::HandlersDigest;
     use crate::id::{Generation, Incarnation};
+    use crate::job::handlers::HandlersDigest;
     use crate::member::{Member, MemberState};
     use crate::sorted::{SortedMap, SortedSet};
 

@@ -27,8 +27,9 @@ pub use self::effect::{DialError, Effect, Input, MemberCounters, Target};
 use super::bounds::{ADMISSION_WAIT, SEEDS_MAX};
 use crate::bounds::{CONNECT_TIMEOUT, MEMBERS_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, Incarnation, NodeId, Owner};
-use crate::load::LoadTable;
 use crate::machine::Machine;
+use crate::member::load::LoadTable;
+use crate::member::tags::Tags;
 use crate::member::{Accusers, Member, MemberState};
 use crate::membership::discovery::Discovery;
 use crate::membership::parts::Parts;
@@ -39,7 +40,6 @@ use crate::membership::{
     ChangedRecords, MembershipSnapshot, ProbeVerdict, ReceivedGossip, SwimConfig,
 };
 use crate::sorted::SortedMap;
-use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{GossipResponse, Request, StreamError};

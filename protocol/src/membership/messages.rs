@@ -1,7 +1,7 @@
 //! The messages between the failure detector and the member table.
 
 use crate::id::{Generation, Incarnation, NodeId};
-use crate::load::LoadReport;
+use crate::member::load::LoadReport;
 use crate::member::{Member, MemberState};
 
 /// The records and load reports of a datagram, sent from the detector to the member table.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::hash_ring::HashRing;
 use crate::id::NodeId;
-use crate::links::Links;
+use crate::member::links::Links;
 use crate::membership::MembershipEvent;
 use crate::sorted::SortedSet;
 

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::activity::Histogram;
-use crate::ewma::ewma;
 use crate::id::NodeId;
 use crate::sorted::SortedMap;
+use crate::time::ewma::ewma;
 
 /// An estimate of the round-trip time to one member, or to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::bounds::SEEDS_MAX;
-use crate::backoff::backoff;
 use crate::id::NodeId;
 use crate::membership::SwimConfig;
 use crate::membership::suspicion::jittered;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use crate::time::backoff::backoff;
 
 /// The delays, in protocol periods, before the first state exchanges of a newly joined node. They
 /// are short because, when several nodes join through one seed at once, each learns only of the

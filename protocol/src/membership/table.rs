@@ -188,8 +188,8 @@ fn hash(member: &Member) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handlers::HandlersDigest;
     use crate::id::{Generation, Incarnation};
+    use crate::job::handlers::HandlersDigest;
 
     fn member(name: &str, generation: u64, incarnation: u64, state: MemberState) -> Member {
         Member {

@@ -15,8 +15,8 @@ use serde_json::value::RawValue;
 pub use self::value::OptionKind;
 use self::value::Value;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
+use crate::job::metadata::Metadata;
 use crate::job::{Due, JobSpec, Overrides, Prerequisite, Terms};
-use crate::metadata::Metadata;
 
 /// The description of one job option: a row of the options table.
 #[derive(Clone, Copy, Debug)]

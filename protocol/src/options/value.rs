@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::times::{parse_duration, parse_time, write_duration, write_time};
 use crate::id::{JobId, QueueName, Tenant};
 use crate::job::Prerequisite;
-use crate::metadata::Metadata;
+use crate::job::metadata::Metadata;
 use crate::store::limits::rules::excerpt;
 
 /// The type of an option's value.

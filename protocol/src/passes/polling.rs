@@ -15,8 +15,8 @@
 use std::time::Duration;
 
 use super::bounds::PASS_CLIENT_SLOTS_MAX;
-use crate::ewma::ewma;
 use crate::time::Instant;
+use crate::time::ewma::ewma;
 
 /// The latency of waking a sleeping thread. It was measured at 22 to 52 microseconds.
 const WAKE: Duration = Duration::from_micros(50);

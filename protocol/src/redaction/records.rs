@@ -7,8 +7,8 @@ use super::rules::DataKind;
 use crate::durable::inspect::{
     ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer, SingletonStatus,
 };
+use crate::job::progress::Progress;
 use crate::overview::{Attention, NodeOverview, Overview};
-use crate::progress::Progress;
 use crate::store::inspect::waits::WaitReason;
 use crate::store::{
     AttemptError, ErrorGroup, ErrorGroups, FoundJob, JobDetails, JobSummary, SearchPage,

@@ -7,10 +7,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::rules::{DataKind, REDACTED, Redaction};
-use crate::encoding::MailKind;
 use crate::id::HandlerName;
 use crate::job::Recorded;
-use crate::metadata::Metadata;
+use crate::job::encoding::MailKind;
+use crate::job::metadata::Metadata;
 use crate::options::EnqueueOptions;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StepRecord;

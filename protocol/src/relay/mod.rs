@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use self::notifier::Notifier;
 use self::route::as_body;
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
-use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::machine::Machine;
 use crate::sorted::{SortedMap, SortedSet};
@@ -32,6 +31,7 @@ use crate::store::nodes::relay::{
 use crate::time::Instant;
 use crate::wire::codec;
 use crate::wire::datagram::DatagramBody;
+use crate::wire::hint::Hint;
 use crate::wire::parcel::ParcelService;
 
 /// The shortest interval between polls for parcels. It is about the time of two commits.

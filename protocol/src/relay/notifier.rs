@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use crate::bounds::FINISHED_IDS_MAX;
-use crate::hint::Hint;
 use crate::id::NodeId;
-use crate::nudge::Nudge;
 use crate::store::nodes::relay::SendHints;
 use crate::time::Instant;
+use crate::wire::hint::Hint;
+use crate::wire::nudge::Nudge;
 
 /// The maximum number of hints that wait to be sent. A receiver's connection buffers twice as many.
 const HINTS_MAX: usize = 128;

@@ -1,9 +1,9 @@
 //! Chooses between the network and the store for a hint to a node.
 
-use crate::hint::Hint;
 use crate::id::NodeId;
-use crate::links::Links;
+use crate::member::links::Links;
 use crate::wire::datagram::DatagramBody;
+use crate::wire::hint::Hint;
 
 /// Returns whether to send `body` through the store when datagrams cannot reach `node`.
 pub fn is_relayed(links: &Links, node: &NodeId, body: &DatagramBody) -> bool {

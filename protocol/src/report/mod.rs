@@ -13,8 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use self::attempts::RecentAttempts;
 pub use self::reporter::{Observed, Reporter};
 use crate::id::{NodeId, QueueName};
-use crate::obstacle::Exclusion;
-use crate::survey::JobScope;
+use crate::job::obstacle::Exclusion;
+use crate::wire::survey::JobScope;
 
 /// The time between two reports of a busy node.
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);

@@ -10,11 +10,11 @@ use super::{
     RecentAttempts,
 };
 use crate::id::{Generation, NodeId, QueueName};
-use crate::obstacle::Exclusion;
-use crate::queue::queue_name;
+use crate::job::obstacle::Exclusion;
+use crate::job::queue::queue_name;
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
-use crate::survey::JobScope;
 use crate::time::{Instant, micros};
+use crate::wire::survey::JobScope;
 
 /// The time between the reports of a node that has just started, so that its rates appear at once.
 const FIRST_REPORTS_EVERY: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::id::{Generation, NodeId};
-use crate::load::Load;
+use crate::member::load::Load;
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::schedule::ScheduleDefinition;

@@ -2,10 +2,10 @@
 
 use crate::id::Generation;
 use crate::jobs::lease;
-use crate::links::LinkObservation;
-use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
+use crate::member::links::LinkObservation;
+use crate::member::load::Load;
 use crate::membership::members::DialError;
 use crate::membership::{Detector, Members, SwimConfig, detector, members};
 use crate::sim::jobs::{self, Jobs};

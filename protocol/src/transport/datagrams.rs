@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use super::bounds::SOURCE_RATE_MAX;
 use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, GROUP_BYTES};
 use crate::id::{Generation, KeyId, NodeId};
-use crate::process::ProcessToken;
+use crate::member::process::ProcessToken;
 use crate::time::Instant;
 use crate::transport::keyring::Keyring;
 use crate::transport::rates::{Rates, SourceRates};

@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use crate::id::{Generation, NodeId};
-use crate::process::ProcessToken;
+use crate::member::process::ProcessToken;
 use crate::sorted::SortedMap;
 use crate::store::LeaseRow;
 use crate::wire::datagram::Sender;
@@ -119,9 +119,9 @@ impl LinkGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handlers::HandlersDigest;
     use crate::id::Owner;
-    use crate::process::ProcessId;
+    use crate::job::handlers::HandlersDigest;
+    use crate::member::process::ProcessId;
     use crate::wire::stream::StreamError::{DatabaseCopy, DatabaseUnconfirmed};
 
     #[test]

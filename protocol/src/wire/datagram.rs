@@ -18,13 +18,13 @@ use crate::bounds::{
     FINISHED_IDS_MAX,
 };
 use crate::id::{Generation, JobId, KeyId, NodeId};
-use crate::links::LinkReport;
-use crate::load::LoadReport;
 use crate::member::Member;
-use crate::nudge::Nudge;
-use crate::process::ProcessToken;
-use crate::survey::Survey;
+use crate::member::links::LinkReport;
+use crate::member::load::LoadReport;
+use crate::member::process::ProcessToken;
 use crate::wire::codec::{self, DecodeError};
+use crate::wire::nudge::Nudge;
+use crate::wire::survey::Survey;
 use crate::wire::version::{VersionGap, WireVersion};
 
 /// The decoder's memory budget for one datagram, in bytes. A one-byte integer decodes to at most

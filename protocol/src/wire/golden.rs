@@ -17,17 +17,17 @@ use super::stream::{
     Credentials, GossipFrame, Hello, Offer, OfferedJob, PeerCheck, StealFrame, encode_frame,
 };
 use crate::bounds::FRAME_DECODE_BYTES_MAX;
-use crate::handlers::HandlersDigest;
 use crate::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, StoreId, Tenant,
 };
+use crate::job::handlers::HandlersDigest;
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
-use crate::links::LinkReport;
-use crate::load::{Load, LoadReport};
+use crate::member::links::LinkReport;
+use crate::member::load::{Load, LoadReport};
+use crate::member::process::ProcessToken;
+use crate::member::tags::Tags;
 use crate::member::{Member, MemberState};
-use crate::process::ProcessToken;
-use crate::survey::{AttemptTally, JobScope, Survey};
-use crate::tags::Tags;
+use crate::wire::survey::{AttemptTally, JobScope, Survey};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {

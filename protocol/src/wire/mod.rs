@@ -8,7 +8,10 @@ pub mod codec;
 pub mod datagram;
 #[cfg(test)]
 mod golden;
+pub mod hint;
 pub mod mesh_identity;
+pub mod nudge;
 pub mod parcel;
 pub mod stream;
+pub mod survey;
 pub mod version;

@@ -5,11 +5,11 @@
 use std::fs;
 use std::path::PathBuf;
 
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{Generation, Incarnation, NodeId};
-use meshwork_protocol::load::Load;
+use meshwork_protocol::job::handlers::HandlersDigest;
+use meshwork_protocol::member::load::Load;
+use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Member, MemberState};
-use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Encryption;
 use meshwork_protocol::wire::datagram::{
     DatagramBody, DatagramWriter, Sender, from_clear, to_clear,

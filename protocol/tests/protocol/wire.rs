@@ -8,15 +8,15 @@ use meshwork_protocol::bounds::{
     FINISHED_IDS_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX,
     NAME_BYTES_MAX, PLAIN_MEMBER_BYTES_MAX, STEAL_BATCH_MAX, TAGS_BYTES_MAX,
 };
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, Tenant,
 };
+use meshwork_protocol::job::handlers::HandlersDigest;
 use meshwork_protocol::job::{Claim, ClaimedJob, Due, JobSpec};
 use meshwork_protocol::jobs::bounds::INLINE_ARGUMENT_BYTES_MAX;
-use meshwork_protocol::load::{Load, LoadReport};
+use meshwork_protocol::member::load::{Load, LoadReport};
+use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Accusers, Member, MemberState};
-use meshwork_protocol::tags::Tags;
 use meshwork_protocol::wire::bounds::STATE_CHUNK_MEMBERS_MAX;
 use meshwork_protocol::wire::codec::{self, DecodeError};
 use meshwork_protocol::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;

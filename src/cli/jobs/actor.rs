@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use meshwork::Tenant;
-use meshwork::durable_actors::ActorVersion;
+use meshwork::actors::ActorVersion;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::durable::bounds::STATE_BYTES_MAX;
 use meshwork_protocol::store::limits::rules::excerpt;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use meshwork::Tenant;
-use meshwork::durable_actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
+use meshwork::actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::durable::inspect::bounds::MESSAGES_COUNTED_MAX;
 

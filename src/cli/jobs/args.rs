@@ -9,7 +9,10 @@ use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use meshwork::{JobId, JobQuery, JobState, JobStatus, QueueName, Tenant, parse_duration};
+use meshwork::admin::{JobQuery, JobState, JobStatus};
+use meshwork::jobs::QueueName;
+use meshwork::setup::parse_duration;
+use meshwork::{JobId, Tenant};
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::store::inspect::search::WaitFilter;
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::JobState;
+use meshwork::admin::JobState;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{ErrorGroup, Grouper};

@@ -41,7 +41,7 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
                 .value_parser(value_parser!(i64).range(min..=max).map(Value::from)),
             OptionKind::Map => flag.value_name("JSON").value_parser(|text: &str| {
                 let example = r#"expected an object of strings, such as {"locale": "de"}"#;
-                let map = serde_json::from_str::<meshwork::Metadata>(text);
+                let map = serde_json::from_str::<meshwork::jobs::Metadata>(text);
                 map.map(|map| json!(map)).map_err(|error| format!("{error}; {example}"))
             }),
             OptionKind::Switch => flag.action(ArgAction::SetTrue),

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use meshwork::{Limit, LimitScope, LimitStatus, LimitTarget, parse_duration};
+use meshwork::Limit;
+use meshwork::limits::{LimitScope, LimitStatus, LimitTarget};
+use meshwork::setup::parse_duration;
 use serde_json::json;
 
 use crate::cli::database;

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::{NodeId, NodeState, NodeStatus};
+use meshwork::NodeId;
+use meshwork::membership::{NodeState, NodeStatus};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::overview::linking;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::{QueueName, QueueOverview, Workload};
+use meshwork::jobs::QueueName;
+use meshwork::monitoring::{QueueOverview, Workload};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshwork::parse_duration;
+use meshwork::setup::parse_duration;
 use meshwork::stores::RetentionStatus;
 use meshwork_protocol::store::bounds::RETENTION_MIN;
 use meshwork_protocol::store::jobs::retention::sweeps::check_rule;

@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use meshwork::{JobId, JobState};
+use meshwork::JobId;
+use meshwork::admin::JobState;
 use meshwork_actors::admin::{Admin, Retried, RetrySelection, Skipped};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, StoreError};

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use meshwork::{AttemptRecord, JobId, JobState, QueueName, Recorded, TraceContext};
+use meshwork::JobId;
+use meshwork::admin::{AttemptRecord, JobState};
+use meshwork::jobs::{QueueName, Recorded, TraceContext};
 use meshwork_actors::admin::{Inspection, Listed, TracedJob};
 use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;

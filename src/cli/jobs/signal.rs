@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::{HandlerName, SendSignal, SignalError, Tenant, UntypedEnqueue};
+use meshwork::jobs::{HandlerName, UntypedEnqueue};
+use meshwork::{SendSignal, SignalError, Tenant};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::flows::signals::Receiver;

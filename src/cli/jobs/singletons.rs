@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::durable_actors::SingletonStatus;
+use meshwork::actors::SingletonStatus;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::limits::rules::excerpt;
 

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use meshwork_actors::platform::procfs;
-use meshwork_protocol::backoff::backoff;
+use meshwork_protocol::time::backoff::backoff;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};

@@ -1,7 +1,9 @@
 //! Defines the flags and help text of `meshwork schedules`.
 
 use clap::{Args, Subcommand};
-use meshwork::{CatchUp, HandlerName, Schedule};
+use meshwork::Schedule;
+use meshwork::jobs::HandlerName;
+use meshwork::periodic::CatchUp;
 use serde::Serialize;
 
 use crate::cli::database::Database;

@@ -5,8 +5,8 @@ mod table;
 
 use std::process::ExitCode;
 
-use meshwork::ScheduleChangeError;
 use meshwork::commands::{ScheduleAdmin, Template, Triggered};
+use meshwork::periodic::ScheduleChangeError;
 use meshwork_actors::admin::Admin;
 use serde_json::json;
 

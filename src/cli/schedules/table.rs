@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use meshwork::commands::time_zone;
-use meshwork::{ScheduleSource, ScheduleStatus};
+use meshwork::periodic::{ScheduleSource, ScheduleStatus};
 
 use crate::cli::text::{new_table, push};
 

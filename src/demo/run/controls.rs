@@ -1,9 +1,10 @@
 //! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
 use actix_rt::time::timeout;
+use meshwork::JobId;
 use meshwork::control::protocol::{Arrangement, ControlRequest, DemoPeer};
 use meshwork::control::service::now_us;
-use meshwork::{JobId, QueueName};
+use meshwork::jobs::QueueName;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork::NodeId;
 use meshwork::control::protocol::{Change, ControlRequest};
+use meshwork::membership::{HashRing, MemberState};
 use meshwork::web::source::{MemberView, Reading};
-use meshwork::{HashRing, MemberState, NodeId};
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
 use serde_json::json;
 

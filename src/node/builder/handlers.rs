@@ -6,24 +6,24 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 #[cfg(feature = "periodic")]
-use meshwork_actors::jobs::enqueue::Enqueue;
-use meshwork_actors::jobs::enqueue::Job;
+use meshwork_actors::request::enqueue::Enqueue;
+use meshwork_actors::request::enqueue::Job;
 
 use super::MeshBuilder;
-use crate::handler::asynchronous::{JobHandler, TypedRunner};
-use crate::handler::blocking::{BlockingHandler, BlockingRunner};
-use crate::handler::hook::{AttemptHook, UserHook};
-use crate::handler::middleware::{Middleware, layer};
-use crate::handler::options::JobOptions;
-#[cfg(target_os = "linux")]
-use crate::node::config::PassSettings;
+use crate::handlers::asynchronous::{JobHandler, TypedRunner};
+use crate::handlers::blocking::{BlockingHandler, BlockingRunner};
+use crate::handlers::hook::{AttemptHook, UserHook};
+use crate::handlers::middleware::{Middleware, layer};
+use crate::handlers::options::JobOptions;
 use crate::node::lifecycle::registrations::HandlerRegistration;
-#[cfg(feature = "periodic")]
-use crate::node::schedules::cron::Schedule;
-#[cfg(feature = "periodic")]
-use crate::node::schedules::declaration::ScheduleDeclaration;
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
+#[cfg(feature = "periodic")]
+use crate::periodic::cron::Schedule;
+#[cfg(feature = "periodic")]
+use crate::periodic::declaration::ScheduleDeclaration;
+#[cfg(target_os = "linux")]
+use crate::setup::config::PassSettings;
 
 impl MeshBuilder {
     /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.

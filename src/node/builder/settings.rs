@@ -17,10 +17,12 @@ use meshwork_protocol::wire::version::WireVersion;
 use super::MeshBuilder;
 use crate::links::Links;
 #[cfg(feature = "settings")]
-use crate::node::config::sources::{self, SettingError};
-use crate::node::config::store::Store;
-use crate::node::config::{ConfigError, keys};
-use crate::wiring::placement::Placement;
+use crate::setup::config::sources;
+#[cfg(feature = "settings")]
+use crate::setup::config::sources::SettingError;
+use crate::setup::config::{ConfigError, keys};
+use crate::setup::placement::Placement;
+use crate::stores::store::Store;
 
 impl MeshBuilder {
     /// Chooses the arbiters (threads) on which the node's actors and handlers run.
@@ -30,7 +32,7 @@ impl MeshBuilder {
     }
 
     /// Replaces the layer through which the node sends datagrams and opens connections, for example
-    /// to simulate latency or packet loss. Defaults to [`DirectLinks`](crate::DirectLinks).
+    /// to simulate latency or packet loss. Defaults to [`DirectLinks`](crate::plumbing::DirectLinks).
     pub fn links(mut self, links: Arc<dyn Links>) -> Self {
         self.program.links = links;
         self
@@ -69,12 +71,11 @@ impl MeshBuilder {
                 .extend(self.program.in_workers.drain(..).map(|(name, ..)| name.into()));
         }
         #[cfg(feature = "postgres-no-provider")]
-        if !matches!(self.config.store.0, crate::node::config::store::StoreKind::Postgres(_)) {
-            for job in self
-                .program
-                .handlers
-                .here
-                .extract_if(.., |job| job.needs.contains(&crate::handler::TRANSACTIONS))
+        if !matches!(self.config.store.0, crate::stores::store::StoreKind::Postgres(_)) {
+            for job in
+                self.program.handlers.here.extract_if(.., |job| {
+                    job.needs.contains(&crate::handlers::context::TRANSACTIONS)
+                })
             {
                 self.program.handlers.elsewhere.insert(job.name);
             }
@@ -128,7 +129,7 @@ impl MeshBuilder {
     }
 
     /// Sets the file from which the node reads the mesh's encryption keys at startup. See
-    /// [`read_key_file`](crate::read_key_file) for the format.
+    /// [`read_key_file`](crate::encryption::read_key_file) for the format.
     ///
     /// If an encryption key is set, all traffic between nodes is encrypted and authenticated, and
     /// the node may bind any address. By default there is no key, and only loopback addresses are
@@ -191,7 +192,7 @@ impl MeshBuilder {
     }
 
     /// Adds key-value tags such as `("zone", "eu-1")`, which all members see in
-    /// [`Member::tags`](crate::Member::tags).
+    /// [`Member::tags`](crate::membership::Member::tags).
     ///
     /// All tags together may take at most 512 bytes. [`Mesh::set_tags`](crate::Mesh::set_tags) changes them at run time.
     pub fn tags<K: Into<String>, V: Into<String>>(

@@ -9,15 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
+use crate::encryption::{Encryption, Keyring};
+use crate::monitoring::TenantMetrics;
 #[cfg(feature = "web")]
 use crate::node::handle::reading::{MemberView, Reading};
-use crate::{Encryption, Keyring, TenantMetrics};
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::load::Load;
 use meshwork_protocol::member::Member;
+use meshwork_protocol::member::load::Load;
 use meshwork_protocol::membership::LocalHealth;
-use meshwork_protocol::survey::JobScope;
+use meshwork_protocol::wire::survey::JobScope;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -130,23 +131,23 @@ pub enum Change {
     Reconnected,
 }
 
-impl From<crate::Change> for Change {
-    fn from(change: crate::Change) -> Self {
+impl From<crate::membership::Change> for Change {
+    fn from(change: crate::membership::Change) -> Self {
         match change {
-            crate::Change::Joined => Self::Joined,
-            crate::Change::Suspected => Self::Suspected,
-            crate::Change::Recovered => Self::Recovered,
-            crate::Change::Died => Self::Died,
-            crate::Change::Left => Self::Left,
-            crate::Change::Isolated => Self::Isolated,
-            crate::Change::Reconnected => Self::Reconnected,
+            crate::membership::Change::Joined => Self::Joined,
+            crate::membership::Change::Suspected => Self::Suspected,
+            crate::membership::Change::Recovered => Self::Recovered,
+            crate::membership::Change::Died => Self::Died,
+            crate::membership::Change::Left => Self::Left,
+            crate::membership::Change::Isolated => Self::Isolated,
+            crate::membership::Change::Reconnected => Self::Reconnected,
             // Kinds of change that this protocol does not know are reported as updates.
             _ => Self::Updated,
         }
     }
 }
 
-impl From<Change> for crate::Change {
+impl From<Change> for crate::membership::Change {
     fn from(change: Change) -> Self {
         match change {
             Change::Joined => Self::Joined,
@@ -239,7 +240,7 @@ pub struct ControlStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     pub kind: String,
-    pub severity: crate::Urgency,
+    pub severity: crate::monitoring::Urgency,
     pub message: String,
 }
 

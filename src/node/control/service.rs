@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::admin::JobState;
+use crate::jobs::UntypedEnqueue;
+use crate::monitoring::{JobDelivery, JobEvent};
 #[cfg(feature = "web")]
 use crate::node::handle::reading::{MemberView, Reading};
-use crate::{
-    Batch, Delivery, EnqueueError, JobDelivery, JobEvent, JobId, JobState, Mesh, StoreError,
-    UntypedEnqueue,
-};
+use crate::{Batch, Delivery, EnqueueError, JobId, Mesh, StoreError};
 use actix_rt::time::{Instant, timeout};
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
@@ -171,7 +171,7 @@ impl ControlService {
             timeout(COUNT_LIMIT, mesh.admin().halted())
         );
         let overview = overview.ok().flatten();
-        let problem = |it: &crate::Attention| Problem {
+        let problem = |it: &crate::monitoring::Attention| Problem {
             kind: it.kind.name().into(),
             severity: it.severity,
             message: it.message.clone(),
@@ -251,8 +251,8 @@ async fn send_membership_events(mesh: Mesh, outlet: ResponseSender) {
             Delivery::Missed(_) => continue,
             Delivery::Event(event) => {
                 match event.change {
-                    crate::Change::Joined => present += 1,
-                    crate::Change::Died | crate::Change::Left => {
+                    crate::membership::Change::Joined => present += 1,
+                    crate::membership::Change::Died | crate::membership::Change::Left => {
                         present = present.saturating_sub(1);
                     }
                     _ => {}

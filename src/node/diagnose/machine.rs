@@ -6,8 +6,8 @@ use meshwork_actors::platform::files;
 use meshwork_actors::platform::filesystem::{Filesystem, Medium};
 use meshwork_actors::runtime::clock::unix_ms;
 
-use super::finding::{Finding, Severity};
 use crate::node::control::socket::runtime_folder;
+use crate::setup::finding::{Finding, Severity};
 
 /// The start of 2025. A clock that shows an earlier time was never set.
 const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;

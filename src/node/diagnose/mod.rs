@@ -1,17 +1,16 @@
 //! The checks behind `meshwork doctor`, which find problems without starting a node.
 
-pub(crate) mod finding;
 mod machine;
 mod peers;
 #[cfg(feature = "postgres-no-provider")]
 mod postgres;
 mod store;
 
-use self::finding::{Finding, Severity};
-use crate::node::config::Config;
-use crate::node::config::check::check;
 use crate::node::lifecycle::launch::AppParts;
 use crate::node::lifecycle::system;
+use crate::setup::config::Config;
+use crate::setup::config::check::check;
+use crate::setup::finding::{Finding, Severity};
 
 /// Implements [`MeshBuilder::diagnose`](crate::MeshBuilder::diagnose).
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "passes need Linux"))]

@@ -17,11 +17,11 @@ use meshwork_protocol::wire::stream::StreamError;
 use meshwork_protocol::wire::version::VERSION;
 use tokio::net::TcpStream;
 
-use super::finding::{Finding, Severity};
 use super::store::StoredMesh;
-use crate::node::config::Config;
-use crate::node::config::check::CheckedConfig;
 use crate::node::lifecycle::start::{Ports, remove_own_seeds};
+use crate::setup::config::Config;
+use crate::setup::config::check::CheckedConfig;
+use crate::setup::finding::{Finding, Severity};
 
 /// The timeout for resolving a name and connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);

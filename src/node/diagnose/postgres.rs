@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_actors::store::postgres::{PostgresOptions, ServerActivity, ServerFacts};
 
-use super::finding::{Finding, Severity};
+use crate::setup::finding::{Finding, Severity};
 
 /// The oldest major version of PostgreSQL that is supported.
 const MAJOR_MIN: i32 = 13;

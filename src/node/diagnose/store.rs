@@ -9,10 +9,10 @@ use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresSt
 use meshwork_protocol::store::{LeaseRow, Leases, ListNodes, NodeStatus};
 use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 
-use super::finding::{Finding, Severity};
-use crate::node::config::Config;
-use crate::node::config::store::StoreKind;
 use crate::node::lifecycle::start;
+use crate::setup::config::Config;
+use crate::setup::finding::{Finding, Severity};
+use crate::stores::store::StoreKind;
 
 #[cfg(any(feature = "sqlite", feature = "postgres-no-provider"))]
 fn outdated(version: i64, needs_stop: bool) -> Finding {

@@ -8,8 +8,8 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
 use serde::Serialize;
 
-use crate::durable::actor::DurableActor;
-use crate::durable::calls::{StateError, encode, may_edit, to_json, versioned_state};
+use crate::actors::actor::DurableActor;
+use crate::actors::calls::{StateError, encode, may_edit, to_json, versioned_state};
 use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
@@ -26,7 +26,7 @@ impl Mesh {
     ///
     /// ```
     /// # async fn run(mesh: meshwork::Mesh) -> Result<(), meshwork::StoreError> {
-    /// let (query, mut cursor) = (meshwork::durable_actors::ActorQuery::new().name("account"), None);
+    /// let (query, mut cursor) = (meshwork::actors::ActorQuery::new().name("account"), None);
     /// loop {
     ///     let page = mesh.actors(&query, cursor, 100).await?;
     ///     for actor in page.actors {

@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use crate::handler::{JobContext, JobError};
+use crate::handlers::context::JobContext;
+use crate::handlers::error::JobError;
 use crate::node::handle::mesh::Mesh;
 
 /// The node's own handle. Readers wait for it only briefly, because it is set right after the

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use meshwork_actors::jobs::batch::{Batch, Tickets};
-use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{Await, AwaitWithin, OutcomeError};
+use meshwork_actors::request::batch::{Batch, Tickets};
+use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::runtime::work::is_in_handler;
 use meshwork_protocol::store::StoreError;
 
 use super::mesh::Mesh;
-use crate::handler::effects::may_send;
-use crate::outcome::Outcome;
+use crate::jobs::effects::may_send;
+use crate::jobs::outcome::Outcome;
 
 impl Mesh {
     /// Enqueues a job and returns its ticket. The job is in the store when this returns.
@@ -35,7 +36,11 @@ impl Mesh {
     /// println!("stored as {}", ticket.id());
     /// # Ok(()) }
     /// ```
-    pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
+    pub async fn enqueue<J: Job>(
+        &self,
+        job: impl IntoEnqueue<J>,
+    ) -> Result<Ticket<J>, EnqueueError> {
+        let job = job.into_enqueue();
         self.accept_job(job, is_in_handler()).await
     }
 
@@ -179,7 +184,7 @@ impl Mesh {
         &self,
         ticket: &Ticket<J>,
     ) -> Result<Outcome<J::Output>, OutcomeError> {
-        crate::durable::calls::may_await()?;
+        crate::actors::calls::may_await()?;
         let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes.send(Await(ticket.id())).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
@@ -213,7 +218,7 @@ impl Mesh {
         ticket: &Ticket<J>,
         limit: Duration,
     ) -> Result<Option<Outcome<J::Output>>, OutcomeError> {
-        crate::durable::calls::may_await()?;
+        crate::actors::calls::may_await()?;
         let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes_within.send(AwaitWithin(ticket.id(), limit)).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.map(TryInto::try_into).transpose()

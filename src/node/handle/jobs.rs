@@ -2,15 +2,15 @@
 
 use futures_util::Stream;
 use meshwork_actors::admin::QueueError;
-use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::messages::{JobDelivery, ReadQuarantined, ReadUnserved, SubscribeJobs};
+use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::released::JobRecord;
 use meshwork_protocol::store::{
     BulkAction, Counts, JobDetails, JobFilter, JobPage, JobRow, ListJobs, ListPlace, QueueStatus,
     StoreError, UnservedHandler,
 };
-use meshwork_protocol::survey::JobScope;
+use meshwork_protocol::wire::survey::JobScope;
 
 use super::mesh::Mesh;
 
@@ -64,7 +64,7 @@ impl Mesh {
     /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
     /// attempts again.
     ///
-    /// This also resumes a [halted](crate::JobSummary::is_halted) flow, which keeps its attempt count.
+    /// This also resumes a [halted](crate::admin::JobSummary::is_halted) flow, which keeps its attempt count.
     ///
     /// The job waits again for its unfinished [prerequisites](crate::Enqueue::after). Jobs that were
     /// cancelled because of it stay cancelled until they are retried too.

@@ -13,14 +13,14 @@ use meshwork_actors::membership::messages::{
 };
 use meshwork_actors::runtime::overseer::Joining;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::load::Load;
+use meshwork_protocol::member::load::Load;
+use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::btree_map;
-use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
 use super::mesh::{EVENTS_CAPACITY, Mesh};
-use crate::node::config::{ConfigError, check_seed};
+use crate::setup::config::{ConfigError, check_seed};
 
 impl Mesh {
     /// Adds seeds, each given as `host:port`, and tries to join the mesh through them in the
@@ -83,9 +83,9 @@ impl Mesh {
         self.0.wired.ring.load_full()
     }
 
-    /// Replaces this node's [tags](crate::Member::tags).
+    /// Replaces this node's [tags](crate::membership::Member::tags).
     ///
-    /// Other members see the change as [`Change::Updated`](crate::Change::Updated) within a few
+    /// Other members see the change as [`Change::Updated`](crate::membership::Change::Updated) within a few
     /// protocol periods. Does nothing if the node has stopped.
     pub fn set_tags(&self, tags: Tags) {
         self.0.wired.members.do_send(SetTags(tags));

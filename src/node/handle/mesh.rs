@@ -30,32 +30,32 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::jobs::retention::Pruner;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::keyring::Keyring;
+use meshwork_protocol::wire::nudge::Nudge;
 use tokio::sync::{broadcast, watch};
 
-use crate::durable::stalls::StallWatch;
-use crate::handler::enqueuer::Enqueuer;
-use crate::handler::late::LateData;
-use crate::node::config::keys::Exposure;
+use crate::actors::stalls::StallWatch;
+use crate::handlers::enqueuer::Enqueuer;
+use crate::handlers::late::LateData;
+use crate::monitoring::overview::Overviews;
 use crate::node::lifecycle::drain::StopTask;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::join;
 use crate::node::lifecycle::launch::StartedNode;
 use crate::node::lifecycle::remote_drain::RemoteDrain;
 use crate::node::lifecycle::shutdown::Shutdown;
-use crate::node::overview::Overviews;
-#[cfg(feature = "periodic")]
-use crate::node::schedules::declaration::ScheduleDeclaration;
-#[cfg(feature = "periodic")]
-use crate::node::schedules::scheduler::{SchedulerContext, SchedulerHandle};
 use crate::node::tasks::failures::FailureReporter;
 use crate::node::tasks::history::HistoryRecorder;
 use crate::node::tasks::{progress, report, retention};
-use crate::wiring::placement::OwnedArbiters;
+#[cfg(feature = "periodic")]
+use crate::periodic::declaration::ScheduleDeclaration;
+#[cfg(feature = "periodic")]
+use crate::periodic::scheduler::{SchedulerContext, SchedulerHandle};
+use crate::setup::config::keys::Exposure;
+use crate::setup::placement::OwnedArbiters;
 use crate::wiring::record::WiringRecord;
 
 /// The number of membership events buffered for a reader of [`Mesh::events`]. A reader that falls
@@ -133,7 +133,7 @@ pub(super) struct Inner {
 #[cfg(feature = "metrics")]
 pub(crate) struct Instruments {
     pub(crate) actors: Vec<(&'static str, Arc<meshwork_actors::runtime::fair::SliceRecorder>)>,
-    pub(crate) handlers: meshwork_protocol::handlers::HandlerSet,
+    pub(crate) handlers: meshwork_protocol::job::handlers::HandlerSet,
 }
 
 pub(super) struct ActorHandles {
@@ -474,14 +474,14 @@ impl Mesh {
     // Actor addresses.
 
     /// Returns the address of the actor that owns the deque (the node's local run queue). Send it
-    /// an [`Enqueue`](meshwork_actors::jobs::enqueue::Enqueue) to enqueue one job, or a [`Batch`](meshwork_actors::jobs::batch::Batch) to enqueue many.
+    /// an [`Enqueue`](meshwork_actors::request::enqueue::Enqueue) to enqueue one job, or a [`Batch`](meshwork_actors::request::batch::Batch) to enqueue many.
     #[doc(alias = "run_queue")]
     pub fn deque(&self) -> Addr<DequeOwner> {
         self.0.wired.deque.clone()
     }
 
     /// Returns the recipient for [`Await`] messages. It replies when the job has finished, with a
-    /// value that converts into an [`Outcome`](crate::outcome::Outcome).
+    /// value that converts into an [`Outcome`](crate::jobs::outcome::Outcome).
     ///
     /// # Examples
     ///
@@ -504,7 +504,7 @@ impl Mesh {
         self.0.wired.members.clone()
     }
 
-    /// Returns the address of the actor that handles [`OwnerOf`](crate::OwnerOf), which looks up
+    /// Returns the address of the actor that handles [`OwnerOf`](crate::messages::OwnerOf), which looks up
     /// the node that owns a routing key on the hash ring.
     pub fn ring_keeper(&self) -> Addr<RingKeeper> {
         self.0.wired.ring_keeper.clone()

@@ -15,7 +15,6 @@ mod overview;
 #[cfg(feature = "web")]
 pub(super) mod reading;
 mod retention;
-pub(super) mod sample;
 #[cfg(feature = "periodic")]
 mod schedules;
 mod search;

@@ -4,12 +4,12 @@ use meshwork_actors::jobs::messages::ReadDepths;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
 use meshwork_protocol::activity::ByName;
-use meshwork_protocol::load::Load;
+use meshwork_protocol::member::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 
 use super::mesh::{Inner, Mesh};
+use crate::monitoring::sample::Sample;
 use crate::node::handle::health::{self, HealthReport};
-use crate::node::handle::sample::Sample;
 use crate::wiring::record::WiringRecord;
 
 impl Mesh {

@@ -12,7 +12,7 @@ impl Mesh {
     /// One node counts the jobs and shares the result through the store, so calling this often or
     /// on many nodes is cheap. The counts are normally up to 3 seconds old, and older under a large
     /// backlog; see [`Overview::counted_ms`]. Numbers above about 5,000 are
-    /// [estimates](crate::Workload::estimated). Pausing a queue through this node shows in the
+    /// [estimates](crate::monitoring::Workload::estimated). Pausing a queue through this node shows in the
     /// overview at once. So does changing a limit, except during a long series of changes.
     ///
     /// The first call waits up to 2.5 seconds for a current count. After several seconds without

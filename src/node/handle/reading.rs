@@ -6,12 +6,12 @@ use std::time::Duration;
 use actix_rt::time::timeout;
 use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::load::Load;
 use meshwork_protocol::member::MemberState;
+use meshwork_protocol::member::load::Load;
 use serde::{Deserialize, Serialize};
 
+use crate::monitoring::sample::Sample;
 use crate::node::handle::mesh::Mesh;
-use crate::node::handle::sample::Sample;
 
 /// The timeout for an actor to respond. If the node is stalled, the dashboard omits that data.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

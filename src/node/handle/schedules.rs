@@ -1,15 +1,15 @@
 //! The methods of [`Mesh`] that list and change schedules.
 
-use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::StoreError;
 
 use crate::node::handle::mesh::Mesh;
-use crate::node::schedules::admin::ScheduleAdmin;
-use crate::node::schedules::cron::Schedule;
-use crate::node::schedules::error::ScheduleChangeError;
-use crate::node::schedules::status::ScheduleStatus;
-use crate::node::schedules::template::Template;
+use crate::periodic::admin::ScheduleAdmin;
+use crate::periodic::cron::Schedule;
+use crate::periodic::error::ScheduleChangeError;
+use crate::periodic::status::ScheduleStatus;
+use crate::periodic::template::Template;
 
 impl Mesh {
     /// Returns all schedules of the mesh, ordered by name, with their last and next runs.

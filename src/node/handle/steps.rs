@@ -8,8 +8,8 @@ use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
 
-use crate::follow::tail::{TailEvents, events};
-use crate::follow::{JobUpdate, updates};
+use crate::jobs::follow::tail::{TailEvents, events};
+use crate::jobs::follow::{JobUpdate, updates};
 use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
@@ -37,7 +37,7 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
-        crate::handler::effects::may_send()?;
+        crate::jobs::effects::may_send()?;
         self.admin().signal(signal).await
     }
 
@@ -80,7 +80,7 @@ impl Mesh {
         signal: SendSignal,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
-        crate::handler::effects::may_send()?;
+        crate::jobs::effects::may_send()?;
         let (affinity, spec) = self.enqueuer().place(job.into_untyped()?);
         let job = NewJob { spec: spec.into(), affinity, claim: false, start: false };
         let id = job.spec.id;
@@ -165,7 +165,10 @@ impl Mesh {
     ///
     /// # Errors
     /// Returns [`StoreError`] if the store request fails.
-    pub async fn attempts(&self, job: JobId) -> Result<Vec<crate::AttemptRecord>, StoreError> {
+    pub async fn attempts(
+        &self,
+        job: JobId,
+    ) -> Result<Vec<crate::admin::AttemptRecord>, StoreError> {
         self.admin().attempts(job).await
     }
 

@@ -36,8 +36,8 @@ use crate::node::lifecycle::system;
 use crate::node::tasks::arbiter_probe;
 use crate::node::tasks::failures::FailureReporter;
 use crate::node::tasks::history::HistoryRecorder;
+use crate::setup::placement::Arbiters;
 use crate::wiring::node::DrainRecipients;
-use crate::wiring::placement::Arbiters;
 
 /// The task that stops a node, whatever the cause.
 ///

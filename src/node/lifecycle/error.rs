@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_protocol::fair::OptionsError;
-use meshwork_protocol::handlers::TooManyHandlers;
 use meshwork_protocol::id::{NameError, NodeId};
+use meshwork_protocol::job::handlers::TooManyHandlers;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::limits::rules::{InvalidLimit, LimitTarget};
 
-use crate::node::config::ConfigError;
 #[cfg(target_os = "linux")]
 use crate::passes::PassesError;
+use crate::setup::config::ConfigError;
 use crate::wiring::node::WireError;
 
 /// The reason why a node failed to start. No part of the node is left running.

@@ -25,8 +25,8 @@ use meshwork_actors::store::notices::Notices;
 use meshwork_actors::store::postgres::{Transactions, keep_connected};
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::Owner;
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -38,20 +38,15 @@ use meshwork_protocol::store::{Retire, SetLimit};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
-use crate::handler::blocking::Threads;
-use crate::handler::late::LateData;
+use crate::handlers::blocking::Threads;
+use crate::handlers::late::LateData;
 #[cfg(target_os = "linux")]
-use crate::handler::options::JobOptions;
-use crate::handler::progress::ProgressBoard;
-use crate::handler::serial_chunks;
-use crate::handler::shutdown::ShutdownRequested;
-use crate::handler::steps::store::HasEphemeralStore;
+use crate::handlers::options::JobOptions;
+use crate::handlers::progress::ProgressBoard;
+use crate::handlers::serial_chunks;
+use crate::handlers::shutdown::ShutdownRequested;
+use crate::handlers::steps::store::HasEphemeralStore;
 use crate::links::{DirectLinks, Links};
-use crate::node::config::Config;
-#[cfg(target_os = "linux")]
-use crate::node::config::PassSettings;
-use crate::node::config::check::check;
-use crate::node::config::keys::Exposure;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::registrations::{
     HandlerRegistration, RegisteredHandlers, Registrations,
@@ -61,10 +56,15 @@ use crate::node::lifecycle::{machines, system};
 use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
 use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};
+use crate::setup::config::Config;
+#[cfg(target_os = "linux")]
+use crate::setup::config::PassSettings;
+use crate::setup::config::check::check;
+use crate::setup::config::keys::Exposure;
+use crate::setup::placement::{Arbiters, Placement};
 use crate::wiring::node::{JobSetup, NodeParts, Wired, wire};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::PassParts;
-use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::singletons::{SingletonDefinition, Singletons};
 
 /// The code and values that the embedding program supplies, as opposed to its settings.

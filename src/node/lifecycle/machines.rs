@@ -8,20 +8,20 @@ use meshwork_actors::jobs::runner::Handlers;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, Incarnation};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::deque::{DequeConfig, Dispatcher};
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::placement::KnownHandlers;
 use meshwork_protocol::jobs::polling::PollConfig;
 use meshwork_protocol::jobs::steal::{RateLimit, StealConfig, Thief};
+use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
 use meshwork_protocol::sorted::SortedMap;
-use meshwork_protocol::tags::Tags;
 
-use crate::node::config::Config;
+use crate::setup::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
 
 /// Builds the membership state machines, which initially know only this node and its seeds. A node

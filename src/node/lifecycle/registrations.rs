@@ -10,19 +10,19 @@ use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, QueueName};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
-use crate::handler::DataType;
-use crate::handler::late::Awaiting;
-use crate::handler::middleware::{Layer, Wrapped};
-use crate::handler::steps::attempt;
-use crate::handler::steps::declared::context::FLOW;
+use crate::handlers::context::DataType;
+use crate::handlers::late::Awaiting;
+use crate::handlers::middleware::{Layer, Wrapped};
+use crate::handlers::steps::attempt;
+use crate::handlers::steps::declared::context::FLOW;
 use crate::node::lifecycle::error::StartError;
 
 /// The maximum time that a batch handler may wait for a chunk to fill. It is bounded because the
@@ -82,8 +82,10 @@ impl Registrations {
     /// Returns the handlers that take a `PgTransaction`.
     #[cfg(feature = "postgres-no-provider")]
     pub(crate) fn transactional(&self) -> SortedSet<HandlerName> {
-        let handlers =
-            self.here.iter().filter(|it| it.needs.contains(&crate::handler::TRANSACTIONS));
+        let handlers = self
+            .here
+            .iter()
+            .filter(|it| it.needs.contains(&crate::handlers::context::TRANSACTIONS));
         handlers.filter_map(|it| HandlerName::new(&it.name).ok()).collect()
     }
 
@@ -120,7 +122,7 @@ impl Registrations {
     ) -> Result<(), StartError> {
         for job in blocking {
             #[cfg(feature = "postgres-no-provider")]
-            if job.needs.contains(&crate::handler::TRANSACTIONS) {
+            if job.needs.contains(&crate::handlers::context::TRANSACTIONS) {
                 return Err(StartError::BlockingTransaction(job.name));
             }
             if job.needs.contains(&FLOW) {
@@ -160,7 +162,7 @@ impl Registrations {
             }
             let is_declared = job.needs.extract_if(.., |need| *need == FLOW).count() > 0;
             #[cfg(feature = "postgres-no-provider")]
-            if is_declared && job.needs.contains(&crate::handler::TRANSACTIONS) {
+            if is_declared && job.needs.contains(&crate::handlers::context::TRANSACTIONS) {
                 let problem =
                     "a flow cannot take a PgTransaction; use FlowContext::step_in_transaction";
                 return Err(StartError::Registration { name: name(), problem: problem.into() });
@@ -179,7 +181,7 @@ impl Registrations {
                     continue;
                 }
                 #[cfg(feature = "postgres-no-provider")]
-                if *missing == crate::handler::TRANSACTIONS {
+                if *missing == crate::handlers::context::TRANSACTIONS {
                     return Err(StartError::NoTransactions(name()));
                 }
                 return Err(StartError::MissingData { handler: name(), missing: missing.name });
@@ -237,7 +239,7 @@ fn check_group(
     };
     let problem = match group {
         #[cfg(feature = "postgres-no-provider")]
-        _ if job.needs.contains(&crate::handler::TRANSACTIONS) => {
+        _ if job.needs.contains(&crate::handlers::context::TRANSACTIONS) => {
             "a batch handler cannot take a PgTransaction; use a connection of your own".into()
         }
         _ if job.needs.contains(&FLOW) => {

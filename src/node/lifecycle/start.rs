@@ -25,9 +25,9 @@ use meshwork_actors::transport::channel::Endpoint;
 use meshwork_actors::transport::links::{Connector, LinkError, connect};
 use meshwork_actors::transport::listener::listen;
 use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId};
-use meshwork_protocol::process::ProcessId;
+use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::member::process::ProcessId;
 use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::{Identify, LeaseOf, Reaped, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
@@ -37,12 +37,12 @@ use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_protocol::wire::stream::StreamError;
 use tokio::sync::watch;
 
-use crate::node::config::Config;
-use crate::node::config::check::CheckedConfig;
-use crate::node::config::store::{Store, StoreKind};
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::predecessor::{await_predecessor, has_exited};
-use crate::wiring::placement::Arbiters;
+use crate::setup::config::Config;
+use crate::setup::config::check::CheckedConfig;
+use crate::setup::placement::Arbiters;
+use crate::stores::store::{Store, StoreKind};
 use crate::wiring::record::STORE_BOUND;
 
 /// The timeout for resolving a seed to check whether it is this node. A seed that takes longer is

@@ -21,7 +21,7 @@ use meshwork_protocol::store::Describe;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::retention::PRUNE_KEY;
 
-use crate::node::overview::Overviews;
+use crate::monitoring::overview::Overviews;
 
 /// The number of interrupted jobs read per store request. Kept small because job traffic waits
 /// behind that request.

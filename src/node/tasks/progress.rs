@@ -12,7 +12,7 @@ use meshwork_actors::jobs::messages::JobEvent;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::{NoteProgress, StoreError};
 
-use crate::handler::progress::ProgressBoard;
+use crate::handlers::progress::ProgressBoard;
 use crate::wiring::node::ProgressRecipients;
 
 /// The minimum interval between writes. Within it, a job's newer report replaces its older one.

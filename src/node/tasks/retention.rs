@@ -24,7 +24,7 @@ use meshwork_protocol::store::jobs::retention::{PRUNE_EVERY, PRUNE_KEY, Pruner};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
-use crate::node::config::store::Store;
+use crate::stores::store::Store;
 use crate::wiring::node::RetentionRecipients;
 
 /// The delay from a node's start to its first pruning, which gives other work priority.

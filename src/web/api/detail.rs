@@ -6,7 +6,7 @@ use meshwork_actors::admin::{Admin, Inspection, TracedJob};
 use meshwork_protocol::classify;
 use meshwork_protocol::flow::trace::{BarStatus, Trace};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::progress::Progress;
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, MailRecord};
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::jobs::attempts::AttemptRecord;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use actix_web::http::StatusCode;
-use meshwork_actors::jobs::batch::Batch;
 use meshwork_actors::jobs::detached::Placer;
-use meshwork_actors::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use meshwork_actors::request::batch::Batch;
+use meshwork_actors::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use meshwork_protocol::classify;
 use meshwork_protocol::job::Due;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;

@@ -1,7 +1,7 @@
 //! Reads the JSON form of a job from a request's body, and finds the field at fault if it is invalid.
 
 use actix_web::http::StatusCode;
-use meshwork_actors::jobs::enqueue::UntypedEnqueue;
+use meshwork_actors::request::enqueue::UntypedEnqueue;
 use meshwork_actors::request::json::{JobJson, JsonError};
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::id::HandlerName;

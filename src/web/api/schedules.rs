@@ -26,7 +26,9 @@ mod enabled {
     use meshwork_protocol::redaction::Redacted;
     use serde_json::json;
 
-    use crate::node::{ScheduleAdmin, ScheduleChangeError, ScheduleStatus, Triggered};
+    use crate::periodic::admin::{ScheduleAdmin, Triggered};
+    use crate::periodic::error::ScheduleChangeError;
+    use crate::periodic::status::ScheduleStatus;
     use crate::web::api::request::{ApiRequest, ApiResult, ok};
     use crate::web::error::ApiError;
 

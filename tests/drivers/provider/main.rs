@@ -43,7 +43,7 @@ async fn negotiated_ciphers() -> Vec<String> {
     );
     let node = Mesh::on(Store::parse(&url).unwrap()).job(list_ciphers);
     let mesh = node.start_on_own_thread().await.unwrap();
-    let ciphers = mesh.ask(ListCiphers).await.unwrap();
+    let ciphers = mesh.call(ListCiphers).await.unwrap();
     mesh.shutdown(Duration::ZERO).await;
     ciphers
 }

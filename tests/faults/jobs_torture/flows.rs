@@ -8,11 +8,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use meshwork::admin::{JobRow, JobState};
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork::{
-    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder, SendSignal,
-    Signal, SignalError, Tenant,
+    Chunk, DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, Signal,
+    SignalError, Tenant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +91,8 @@ async fn flow(
     let id = cx.step("id", async { Ok(JobId::new()) }).await?;
     // The error text differs in each attempt, which reveals a step that reruns instead of
     // replaying.
-    let declined = cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token())) });
+    let declined =
+        cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token().to_string())) });
     let declined = declined.await.unwrap_err().to_string();
     let runs = run..=run + u32::from(is_rewound);
     if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined
@@ -124,7 +126,9 @@ async fn declared(job: Flow<true>, cx: FlowContext) -> Result<(), JobError> {
     }
     cx.compensate("undo", entry("undone")).await?;
     cx.call("call", Book::message("calls", &Entry(cx.id(), String::new()))).await?;
-    let card = cx.step::<()>("card", async |step| Err(JobError::retry(step.job().fencing_token())));
+    let card = cx.step::<()>("card", async |step| {
+        Err(JobError::retry(step.job().fencing_token().to_string()))
+    });
     let declined = card.max_attempts(2).await.unwrap_err().to_string();
     let seen = declined.clone();
     if cx.step("wallet", async move |_| Ok(seen.clone())).await? != declined {

@@ -1,8 +1,9 @@
 //! Puts the jobs of some callers under mesh-wide concurrency limits, and checks in the ledger that
 //! no limit was exceeded.
 
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
-use meshwork::{JobId, Limit, LimitTarget};
+use meshwork::{JobId, Limit};
 
 use super::ledger::{Runs, peak};
 

@@ -50,8 +50,10 @@ use std::{env, thread};
 
 use fastrand::Rng;
 use futures_util::future::{join, join_all};
+use meshwork::JobId;
+use meshwork::admin::{JobRow, JobState};
+use meshwork::jobs::Recorded;
 use meshwork::prelude::*;
-use meshwork::{JobId, JobRow, JobState, Recorded};
 use meshwork_test_support::harness::{self, Named, Role};
 use meshwork_test_support::process::Process;
 use nix::sys::signal::{Signal, kill};

@@ -12,9 +12,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use meshwork::admin::{JobRow, JobState};
+use meshwork::jobs::Recorded;
 use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
-use meshwork::{JobRow, JobState, MeshBuilder, PgTransaction, Recorded};
+use meshwork::{MeshBuilder, PgTransaction};
 use nix::sys::signal::{Signal, raise};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::NoTls;

@@ -154,7 +154,7 @@ async fn interrupted_try_of_a_dropped_step_runs_again_and_is_undone() {
             let mesh =
                 node(&log, handler).bind("127.0.0.1:0").store(store.clone()).start().await.unwrap();
             if before == "started" {
-                mesh.submit(Flow).await.unwrap();
+                mesh.enqueue(Flow).await.unwrap();
             }
             eventually(awaited, async || log.count(awaited) > 0).await;
             mesh.shutdown(Duration::ZERO).await;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use meshwork::admin::JobState;
 use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
-use meshwork::{JobState, testing};
+use meshwork::testing;
 use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
@@ -187,7 +188,7 @@ async fn each_retry_is_counted_once_whatever_runs_beside_it() {
     };
     let log = Log::default();
     let mesh = node(&log, handler).bind("127.0.0.1:0").start().await.unwrap();
-    let flow = mesh.submit(Flow).await.unwrap();
+    let flow = mesh.enqueue(Flow).await.unwrap();
     eventually("three retries", async || mesh.metrics().jobs_retried == 3).await;
     log.add("counted");
     eventually("the flow to be listed as failed", async || {

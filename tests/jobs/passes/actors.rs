@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::StreamExt;
+use meshwork::Delivery;
+use meshwork::jobs::Progress;
 use meshwork::passes::{
     AddWorkers, Cancel, ClosureId, Geometry, InFlight, Pass, PassDelivery, PassEvent, PassHost,
     PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport,
     RegisterError, RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError,
     SubscribePasses, WorkerIndex, WorkersPresent,
 };
-use meshwork::{Delivery, Progress};
 use meshwork_test_support::program::example;
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::yield_until;

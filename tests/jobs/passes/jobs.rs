@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::kinds::{Abort, Fails, Fill, Hang, Panics, Reports, Square, Squared};
 use futures_util::{Stream, StreamExt};
+use meshwork::MeshBuilder;
+use meshwork::monitoring::{JobDelivery, JobEvent};
 use meshwork::passes::{PassEvent, PassHost, Passes, PassesBuilder};
 use meshwork::prelude::*;
-use meshwork::{JobDelivery, JobEvent, MeshBuilder};
 use meshwork_test_support::program::example;
 use meshwork_test_support::workers::Program;
 use rustix::process::Signal;

@@ -5,7 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use actix::clock::{sleep, timeout};
-use meshwork::{Addressee, Keyring, Member, Mesh};
+use meshwork::Mesh;
+use meshwork::encryption::Keyring;
+use meshwork::membership::Member;
+use meshwork::plumbing::Addressee;
 use meshwork_actors::transport::entropy::random;
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Cipher, Initiator, Local, Port};

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use actix::clock::sleep;
 use futures_util::future::join_all;
-use meshwork::Keyring;
+use meshwork::encryption::Keyring;
 use meshwork_protocol::transport::bounds::{HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
 use meshwork_protocol::transport::connections::{HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX};
 use meshwork_protocol::transport::handshake::Port;
@@ -158,7 +158,10 @@ async fn flood_with_connections() {
         assert!(most <= 2 * handshakes_max + 64 && grown < GROWTH_KB_MAX && displaced > 0);
         drop(held);
         eventually("all are closed", async || descriptors() <= before + 8).await;
-        cluster.events.borrow_mut().retain(|event| event.change != meshwork::Change::Joined);
+        cluster
+            .events
+            .borrow_mut()
+            .retain(|event| event.change != meshwork::membership::Change::Joined);
         cluster.nodes.push(newcomer);
         cluster.end_unharmed().await;
     }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use meshwork::{Generation, Keyring, Member, MemberState, StartError};
+use meshwork::StartError;
+use meshwork::encryption::Keyring;
+use meshwork::membership::{Generation, Member, MemberState};
 use meshwork_protocol::store::Register;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::codec::encoded_len;

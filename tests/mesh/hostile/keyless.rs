@@ -1,7 +1,7 @@
 //! Tests that a mesh without an encryption key, which anyone can join, still survives invalid
 //! traffic.
 
-use meshwork::Keyring;
+use meshwork::encryption::Keyring;
 use meshwork_protocol::bounds::FRAME_BYTES_MAX;
 use meshwork_protocol::id::StoreId;
 use meshwork_protocol::transport::handshake::Port;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use meshwork::{ConfigError, Encryption, Keyring};
+use meshwork::encryption::{Encryption, Keyring};
+use meshwork::setup::ConfigError;
 use meshwork_protocol::transport::handshake::Port;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

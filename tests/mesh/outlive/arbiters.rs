@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Arbiter;
+use meshwork::StopReason;
 use meshwork::prelude::*;
-use meshwork::{Placement, StopReason};
+use meshwork::setup::Placement;
 use meshwork_test_support::folder_in_memory;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;

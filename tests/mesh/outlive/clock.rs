@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meshwork::prelude::*;
-use meshwork::{SqliteOptions, StoreClock};
+use meshwork::stores::{SqliteOptions, StoreClock};
 use serde::{Deserialize, Serialize};
 
 use super::common::{node, shut_down, values};

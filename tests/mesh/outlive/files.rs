@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use meshwork::prelude::*;
-use meshwork::{EnqueueError, SqliteOptions, StopReason, StoreClock, StoreError};
+use meshwork::stores::{SqliteOptions, StoreClock};
+use meshwork::{EnqueueError, StopReason, StoreError};
 use rusqlite::backup::Progress;
 use rusqlite::{Connection, MAIN_DB};
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,9 @@ use std::fmt;
 use std::panic::panic_any;
 use std::time::Duration;
 
+use meshwork::admin::JobState;
+use meshwork::handlers::FromAttempt;
 use meshwork::prelude::*;
-use meshwork::{FromAttempt, JobState};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork::membership::{Generation, NodeState};
 use meshwork::prelude::*;
-use meshwork::{Generation, MeshBuilder, NodeState, StartError, StopReason};
+use meshwork::{MeshBuilder, StartError, StopReason};
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::{Leases, Register, Renew};
 use meshwork_test_support::ports;

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use meshwork::MeshBuilder;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{JobState, MeshBuilder};
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::wait::eventually;
 use rustix::process::Signal;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use meshwork::JobState;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork_test_support::folder_in_memory;
 

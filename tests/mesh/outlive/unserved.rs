@@ -4,8 +4,10 @@
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
+use meshwork::admin::JobState;
+use meshwork::monitoring::JobEvent;
 use meshwork::prelude::*;
-use meshwork::{Delivery, JobEvent, JobState, MeshBuilder};
+use meshwork::{Delivery, MeshBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::common::{join, node, shut_down, values, within};

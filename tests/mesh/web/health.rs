@@ -59,7 +59,7 @@ async fn node_is_ready_if_it_is_its_own_only_seed() {
         () = relay => {}
         () = await_response(&page, "/readyz", 200, "no seed other than itself") => {}
     }
-    assert_eq!(mesh.joining(), meshwork::Joining::default());
+    assert_eq!(mesh.joining(), meshwork::membership::Joining::default());
 }
 
 #[test_macros::actix]

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use meshwork::admin::JobState;
+use meshwork::jobs::UntypedEnqueue;
 use meshwork::prelude::*;
-use meshwork::{Client, JobId, JobState, UntypedEnqueue};
+use meshwork::{Client, JobId};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 

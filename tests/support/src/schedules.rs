@@ -2,11 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use meshwork::admin::{JobFilter, JobState};
+use meshwork::monitoring::AttentionKind;
+use meshwork::periodic::{CatchUp, ScheduleChangeError, ScheduleStatus};
 use meshwork::prelude::*;
-use meshwork::{
-    AttentionKind, CatchUp, JobFilter, JobId, JobState, Schedule, ScheduleChangeError,
-    ScheduleStatus,
-};
+use meshwork::{JobId, Schedule};
 use meshwork_protocol::schedule::ScheduleRecord;
 use meshwork_protocol::schedule::record::edit;
 use meshwork_protocol::schedule::ticks::job_id;

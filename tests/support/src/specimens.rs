@@ -1,8 +1,8 @@
 //! Sample messages of every kind, for tests that corrupt them.
 
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{Generation, Incarnation, JobId, NodeId};
-use meshwork_protocol::load::Load;
+use meshwork_protocol::job::handlers::HandlersDigest;
+use meshwork_protocol::member::load::Load;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::transport::keyring::{Key, Keyring};
 use meshwork_protocol::wire::datagram::{DatagramBody, DatagramWriter, Sender};

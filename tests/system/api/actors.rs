@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork::durable_actors::{ActorError, ActorQuery, ActorVersion};
+use meshwork::actors::{ActorError, ActorQuery, ActorVersion};
 use meshwork::prelude::*;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;

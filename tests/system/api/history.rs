@@ -138,7 +138,8 @@ async fn attempt_history_outlives_jobs_and_nodes_on_postgres() {
 async fn attempts_interrupted_by_node_loss_are_charted_as_failures() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
-    let (store, _arbiter) = stores::start_sqlite(&path, &meshwork::SqliteOptions::default());
+    let (store, _arbiter) =
+        stores::start_sqlite(&path, &meshwork::stores::SqliteOptions::default());
     let [gone] = stores::register(&store, ["gone"]).await;
     stores::insert(&store, &gone, (1..=3).map(|n| stores::claimed(n, &gone)).collect()).await;
     stores::start(&store, &gone, vec![stores::claim(1, 1)]).await;

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use meshwork::admin::JobQuery;
 use meshwork::prelude::*;
+use meshwork::setup::parse_duration;
 use meshwork::sql::{PostgresStatement, SqliteStatement};
-use meshwork::{Client, JobId, JobQuery, parse_duration};
+use meshwork::{Client, JobId};
 use meshwork_actors::request::json::{JobJson, read_jobs};
 use meshwork_protocol::options::{JobOption, OPTIONS, OptionKind};
 use meshwork_test_support::cli::shell_dir::ShellDir;

@@ -4,8 +4,8 @@
 use meshwork::Client;
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::Disposition;
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::{FinishedAttempt, SaveStep, StepValue};
 use meshwork_test_support::cli::shell_dir::ShellDir;

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use meshwork::Client;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{Client, JobState};
 use meshwork_protocol::jobs::polling::FAST_POLL_WINDOW;
 use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::{SERVER, Subject};

@@ -87,7 +87,7 @@ impl Handles<Add> for Cart {
 async fn order(Order(way): Order, cx: JobContext) -> Result<(), JobError> {
     match way {
         Way::Child => drop(cx.start_detached("mail", Enqueue::new(&Mail(way))).await?),
-        _ => _ = cx.submit(Mail(way)).await?,
+        _ => _ = cx.enqueue(Mail(way)).await?,
     }
     Ok(())
 }
@@ -114,7 +114,7 @@ fn with_schedule(node: MeshBuilder) -> MeshBuilder {
 async fn produce(way: Way, mesh: &Mesh, db: &Database) {
     let (mail, key) = (Enqueue::new(&Mail(way)), format!("{way:?}"));
     match way {
-        Way::Node => _ = mesh.submit(mail).await.unwrap(),
+        Way::Node => _ = mesh.enqueue(mail).await.unwrap(),
         Way::Untyped => {
             let mut batch = Batch::new();
             batch.push_untyped(UntypedEnqueue::new("mail", &way).unwrap());
@@ -124,12 +124,12 @@ async fn produce(way: Way, mesh: &Mesh, db: &Database) {
             let signal = SendSignal::to_unique::<Mail>(&key, &way);
             mesh.signal_or_start(signal, mail.unique(key)).await.unwrap();
         }
-        Way::Client => _ = Client::connect(db.store()).await.unwrap().submit(mail).await.unwrap(),
+        Way::Client => _ = Client::connect(db.store()).await.unwrap().enqueue(mail).await.unwrap(),
         Way::Sql => db.enqueue(mail).await,
-        Way::Handler | Way::Child => mesh.ask(Order(way)).await.unwrap(),
-        Way::Actor | Way::Timer => mesh.ask(Cart::message(key, &Add(way))).await.unwrap(),
-        Way::Message => _ = mesh.submit(Cart::message(key, &Remind(way))).await.unwrap(),
-        Way::Call => mesh.ask(Cart::message(key, &Remind(way))).await.unwrap(),
+        Way::Handler | Way::Child => mesh.call(Order(way)).await.unwrap(),
+        Way::Actor | Way::Timer => mesh.call(Cart::message(key, &Add(way))).await.unwrap(),
+        Way::Message => _ = mesh.enqueue(Cart::message(key, &Remind(way))).await.unwrap(),
+        Way::Call => mesh.call(Cart::message(key, &Remind(way))).await.unwrap(),
         Way::Schedule => {}
     }
 }

@@ -57,8 +57,8 @@ async fn job_is_visible_as_soon_as_its_transaction_commits() {
         }
         db.enqueue(Enqueue::new(&Mail(4))).await;
         test.assert_enqueued(&Mail(4)).await;
-        test.client().await.submit(Mail(5)).await.unwrap();
-        Client::connect(db.store()).await.unwrap().submit(Mail(6)).await.unwrap();
+        test.client().await.enqueue(Mail(5)).await.unwrap();
+        Client::connect(db.store()).await.unwrap().enqueue(Mail(6)).await.unwrap();
         assert_eq!(test.drain().await.succeeded, 3);
     }
 }
@@ -70,7 +70,7 @@ async fn drain_runs_children_and_the_retries_of_a_called_actor() {
     async fn book(_: Book, cx: JobContext) -> Result<(), JobError> {
         let child = cx.start_child("mail", Enqueue::new(&Mail(1))).await?;
         cx.outcome("mailed", &child).await?.into_result()?;
-        cx.mesh()?.ask(Counter::message("a", &Add)).await?;
+        cx.mesh()?.call(Counter::message("a", &Add)).await?;
         Ok(())
     }
     for db in Database::both().await {
@@ -78,7 +78,7 @@ async fn drain_runs_children_and_the_retries_of_a_called_actor() {
         db.enqueue(Enqueue::new(&Book(1))).await;
         let drained = test.drain().await;
         assert_eq!((drained.succeeded, drained.retried.len()), (3, 1), "{drained:?}");
-        assert_eq!(test.run_until(test.mesh().ask(Counter::message("a", &Add))).await.unwrap(), 2);
+        assert_eq!(test.run_until(test.mesh().call(Counter::message("a", &Add))).await.unwrap(), 2);
     }
 }
 
@@ -99,7 +99,7 @@ async fn delay_on_sqlite_counts_from_the_simulated_time_of_the_transaction() {
 #[should_panic = "use Mesh::run_now"]
 async fn delay_on_postgres_is_ended_by_run_now_and_not_by_advance() {
     let test = TestMesh::start_on(Database::postgres().await.store(), node()).await.unwrap();
-    let ticket = test.mesh().submit(Enqueue::new(&Mail(1)).run_after(DAY)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Mail(1)).run_after(DAY)).await.unwrap();
     assert_eq!(test.drain().await.succeeded, 0);
     test.mesh().run_now(vec![ticket.id()]).await.unwrap();
     assert_eq!(test.drain().await.succeeded, 1);
@@ -111,9 +111,9 @@ async fn test_mesh_reports_only_its_missing_handlers_as_unserved() {
     for db in Database::both().await {
         let test = TestMesh::start_on(db.store(), node().job_elsewhere::<Book>()).await.unwrap();
         let (mesh, mut events) = (test.mesh(), test.mesh().job_events(64));
-        mesh.submit(Counter::message("a", &Add)).await.unwrap();
-        mesh.submit(Enqueue::new(&Mail(1)).queue("new")).await.unwrap();
-        mesh.submit(Book(1)).await.unwrap();
+        mesh.enqueue(Counter::message("a", &Add)).await.unwrap();
+        mesh.enqueue(Enqueue::new(&Mail(1)).queue("new")).await.unwrap();
+        mesh.enqueue(Book(1)).await.unwrap();
         let reported = loop {
             if let Delivery::Event(JobEvent::Unserved { handler, .. }) =
                 events.next().await.unwrap()
@@ -134,8 +134,8 @@ async fn test_mesh_reuses_one_connection_for_successive_transactional_jobs() {
     }
     let db = Database::postgres().await;
     let test = TestMesh::start_on(db.store(), Mesh::builder("test").job(backend)).await.unwrap();
-    let first = test.run_until(test.mesh().ask(Add)).await.unwrap();
-    assert_eq!(test.run_until(test.mesh().ask(Add)).await.unwrap(), first);
+    let first = test.run_until(test.mesh().call(Add)).await.unwrap();
+    assert_eq!(test.run_until(test.mesh().call(Add)).await.unwrap(), first);
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn drain_runs_jobs_that_a_transaction_has_only_just_committed() {
         cx: JobContext,
     ) -> Result<(), JobError> {
         if left > 1 {
-            cx.submit(Book(left - 1)).await?;
+            cx.enqueue(Book(left - 1)).await?;
         }
         Ok(())
     }
@@ -176,7 +176,7 @@ async fn drain_runs_a_job_whose_transaction_was_open_while_many_jobs_left_the_qu
 async fn book_in_transactions(db: Database) {
     async fn book(Book(seat): Book, tx: PgTransaction, cx: JobContext) -> Result<(), JobError> {
         tx.execute("INSERT INTO seats VALUES ($1)", &[&seat]).await?;
-        cx.submit(Mail(seat)).await?;
+        cx.enqueue(Mail(seat)).await?;
         if seat == 13 { Err(JobError::permanent("unlucky")) } else { Ok(()) }
     }
     db.execute("CREATE TABLE seats (seat integer)").await;

@@ -2,8 +2,9 @@
 
 use std::future::ready;
 
+use meshwork::Mesh;
+use meshwork::admin::JobState;
 use meshwork::web::{Access, Dashboard, Listener, Role, Serving, User};
-use meshwork::{JobState, Mesh};
 use meshwork_test_support::web::{TOKEN, serve};
 
 use super::shop::{LATER, charge, failing, node, until_stored};

@@ -1,6 +1,6 @@
 //! Tests the views of actors and singletons.
 
-use meshwork::durable_actors::ActorVersion;
+use meshwork::actors::ActorVersion;
 use meshwork::prelude::*;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use meshwork::{JobState, Limit, LimitTarget, Schedule};
+use meshwork::admin::JobState;
+use meshwork::limits::LimitTarget;
+use meshwork::{Limit, Schedule};
 
 use super::shop::{charge, node, open, until_stored};
 

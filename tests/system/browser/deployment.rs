@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{JobState, SendSignal, Signal};
+use meshwork::{SendSignal, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::shop::{LATER, charge, node, open, until_stored};

@@ -1,7 +1,8 @@
 //! Tests the table of handlers, and navigating from a chart to its jobs.
 
+use meshwork::Client;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{Client, JobState};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::rollups::RollupWriter;
 use meshwork_protocol::history::{Figures, HandlerTable, Rollup};

@@ -1,8 +1,10 @@
 //! Puts long markup into every user-controlled field, and checks each view at phone and small
 //! laptop sizes.
 
+use meshwork::admin::JobState;
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
-use meshwork::{JobState, Limit, LimitTarget, Schedule};
+use meshwork::{Limit, Schedule};
 use serde::{Deserialize, Serialize};
 
 use super::shop::{LATER, open, until_stored};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork::JobState;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::rollups::RollupWriter;
@@ -166,7 +166,7 @@ async fn figures_are_dimmed_while_the_store_is_down() {
 /// node `worker`.
 async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
     let (store, _arbiter) =
-        start_sqlite(&folder.path().join("jobs.db"), &meshwork::SqliteOptions::default());
+        start_sqlite(&folder.path().join("jobs.db"), &meshwork::stores::SqliteOptions::default());
     let (mut writer, mut rng) = (RollupWriter::default(), fastrand::Rng::with_seed(1));
     for at_ms in (onset_ms - 18_000_000..unix_ms()).step_by(600_000) {
         for node in ["web", "worker"] {

@@ -1,6 +1,7 @@
 //! Tests finding jobs, their URLs, and the actions on one job or many.
 
-use meshwork::{Enqueue, JobState};
+use meshwork::Enqueue;
+use meshwork::admin::JobState;
 
 use super::shop::{LATER, charge, failing, node, open, until_stored};
 use crate::api::flows;

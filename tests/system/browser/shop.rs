@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use meshwork::MeshBuilder;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::web::Serving;
-use meshwork::{JobState, MeshBuilder};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::serve;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,10 @@
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use meshwork::jobs::JobUpdate;
 use meshwork::prelude::*;
-use meshwork::{Client, JobUpdate, PgTransaction, PostgresOptions};
+use meshwork::stores::PostgresOptions;
+use meshwork::{Client, PgTransaction};
 use meshwork_actors::store::postgres::{MIGRATIONS, migrate, migrate_to};
 use meshwork_protocol::output::polls::ACTIVE_FOR;
 use meshwork_test_support::stores::SERVER;

@@ -5,18 +5,18 @@ use std::time::Duration;
 use futures_util::future::{join_all, join4};
 use meshwork_actors::store::postgres::PostgresOptions;
 use meshwork_protocol::flow::cache::KnownFlow;
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::nudge::Nudge;
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::inspect::search::{IndexPosition, SearchIndex, Walk};
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
 use meshwork_protocol::store::*;
+use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::postgres::proxy::Proxy;
 use meshwork_test_support::stores::*;

@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
-use meshwork::{JobId, Limit, LimitTarget, Schedule};
+use meshwork::{JobId, Limit, Schedule};
 use meshwork_actors::store::postgres::{MIGRATIONS, PostgresOptions, Transactions, migrate};
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{Claim, JobSpec, Terms};

@@ -1,7 +1,8 @@
 //! One mesh per database, with tenants assigned to meshes.
 
+use meshwork::Client;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{Client, JobState};
 use meshwork_test_support::stores::SERVER;
 
 #[derive(serde::Serialize, serde::Deserialize)]

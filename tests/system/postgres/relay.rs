@@ -5,17 +5,17 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::{
-    Client, DurableActor, DurableContext, Handles, JobState, MeshBuilder, Singleton,
-    SingletonMessage,
+    Client, DurableActor, DurableContext, Handles, MeshBuilder, Singleton, SingletonMessage,
 };
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
-use meshwork_protocol::hint::{Hint, client_name};
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
+use meshwork_protocol::wire::hint::{Hint, client_name};
 use meshwork_test_support::postgres::{PoolMode, Pooler};
 use meshwork_test_support::stores::{self, SERVER, Subject};
 use meshwork_test_support::wait::{LIMIT, eventually};

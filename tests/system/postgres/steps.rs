@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join;
 use meshwork::prelude::*;
-use meshwork::{MeshBuilder, PgTransaction, PostgresOptions};
+use meshwork::stores::PostgresOptions;
+use meshwork::{MeshBuilder, PgTransaction};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;

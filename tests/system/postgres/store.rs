@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions};
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{Due, JobSpec, JobState, Prerequisite, Terms};
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::bounds::SETTLE_MAX;
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;

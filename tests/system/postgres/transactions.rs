@@ -6,11 +6,12 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork::{JobId, PgTransaction, PostgresOptions, StartError};
+use meshwork::stores::PostgresOptions;
+use meshwork::{JobId, PgTransaction, StartError};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::PostgresStore;
-use meshwork_protocol::obstacle::Obstacle;
+use meshwork_protocol::job::obstacle::Obstacle;
 use meshwork_protocol::store::Identify;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::eventually;

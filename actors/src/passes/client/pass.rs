@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use meshwork_protocol::encoding::phrases::PANICKED;
+use meshwork_protocol::job::encoding::phrases::PANICKED;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::passes::frame::{FrameError, ReplyStatus};
 use meshwork_protocol::passes::slot::PASS_ATTEMPTS_MAX;
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
-use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::contents::Arrived;
 

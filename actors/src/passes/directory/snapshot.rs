@@ -7,10 +7,10 @@
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::time::Instant;
 use serde::Serialize;

@@ -7,10 +7,10 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::fence;
 
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, PassId};
-use meshwork_protocol::progress::Progress;
 
 use super::ring::PassRing;
 use super::rows::ProgressRecord;

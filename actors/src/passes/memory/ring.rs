@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::{fmt, io};
 
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::{Board, Memory, Recovered};
 use meshwork_protocol::passes::frame::{CallDescriptor, DISOWNED, INLINE_BYTES, ReplyDescriptor};
@@ -17,7 +18,6 @@ use meshwork_protocol::passes::layout::{Layout, PAGE_BYTES, PASS_CLOSURES_MAX, W
 use meshwork_protocol::passes::ring::{HintRing, PassSlots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, Priority, WorkerIndex};
-use meshwork_protocol::trace::TraceContext;
 
 use super::file::MappedFile;
 use super::locks::ByteLock;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+use meshwork_protocol::job::progress::PROGRESS_NOTE_BYTES_MAX;
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::{PASS_NAME_BYTES_MAX, PASS_TRACE_BYTES_MAX};
 use meshwork_protocol::passes::deadline::Deadline;
@@ -18,7 +19,6 @@ use meshwork_protocol::passes::layout::{
     CLIENT_ROW_BYTES, CLOSURE_ROW_BYTES, EXTRAS_BYTES, LINE_BYTES, PASS_CLOSURES_MAX,
     PASS_LOSSES_MAX, SLOT_BYTES, WORKER_ROW_BYTES, field_offset,
 };
-use meshwork_protocol::progress::PROGRESS_NOTE_BYTES_MAX;
 
 /// A string in a record, of up to `8 * WORDS` bytes.
 #[repr(C)]

@@ -9,9 +9,9 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::{ClosureId, PassId};
-use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::bytes::ReplyWriter;
 use crate::passes::memory::ring::PassRing;

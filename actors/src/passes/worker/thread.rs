@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::passes::bounds::PASS_POLL_EVERY;
 use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::exclusive_runs::{ExclusiveRunStatus, is_exempt};
@@ -15,7 +16,6 @@ use meshwork_protocol::passes::layout::{PAGE_BYTES, PASS_CLOSURES_MAX};
 use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
 use meshwork_protocol::passes::ring::WaitingPass;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
-use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
 use tracing::span::EnteredSpan;
 

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::jobs::notice::{Notice, digest_mask};
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::wire::hint::Hint;
+use meshwork_protocol::wire::nudge::Nudge;
 use tokio::sync::mpsc;
 
 /// A placeholder node name. As a job's affinity it means no particular node, and as a hint's

@@ -8,9 +8,9 @@ use std::time::Duration;
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant,
 };
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{ClaimedJob, Debounce, Due, JobSpec, Overrides, RetryPolicy, Terms};
-use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 use uuid::Uuid;

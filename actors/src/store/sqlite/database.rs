@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::jobs::claims::ClaimRotation;
 use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::{CrashRule, HandlerQueue, StoreError, StoreTime};
+use meshwork_protocol::wire::nudge::Nudge;
 use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 

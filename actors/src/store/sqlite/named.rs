@@ -22,7 +22,7 @@ macro_rules! sql {
     (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
-    // Predicates for the states in `meshwork_protocol::encoding`. `$now_ms` is on the monotonic
+    // Predicates for the states in `meshwork_protocol::job::encoding`. `$now_ms` is on the monotonic
     // clock, and `$phrase` is `Unreadable::PHRASE`.
     (@ {IS_HALTED($state:literal, $due_ms:literal, $now_ms:literal)}) => {
         concat!($state, " = ", sql!(@ FAILED), " AND ", sql!(@ {IS_DISTANT($due_ms, $now_ms)}))
@@ -68,8 +68,8 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use meshwork_protocol::encoding::{Halted, MailKind, TimerOrigin};
     use meshwork_protocol::job::JobState;
+    use meshwork_protocol::job::encoding::{Halted, MailKind, TimerOrigin};
 
     /// Splits source code into words, parameters, operators and punctuation, without comments.
     fn tokens(source: &str) -> Vec<&[u8]> {

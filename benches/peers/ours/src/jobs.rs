@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
-use meshwork::JobState;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 use serde::{Deserialize, Serialize};

@@ -13,13 +13,13 @@ use super::repeats::has_new_id;
 use crate::durable::bounds::{PEER_BACKOFF, REPEATS_SUSPECTED_FOR, VERDICTS_MAX};
 use crate::durable::frame::{HostFrame, Reply, WireMessage};
 use crate::id::NodeId;
+use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::placement::check_job;
-use crate::nudge::Nudge;
-use crate::queue::HandlerQueue;
 use crate::store::actors::state::StateKey;
 use crate::store::jobs::insert::insert_units;
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
+use crate::wire::nudge::Nudge;
 
 /// The maximum size of the calls that a node holds in memory, in units: one per call, plus one per
 /// KiB of arguments. One tenant can use half. Further calls are enqueued like ordinary jobs.

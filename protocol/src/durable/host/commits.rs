@@ -15,15 +15,15 @@ use crate::durable::bounds::MESSAGE_WAIT;
 use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::record::{StoredActor, message_of_timer};
 use crate::durable::turn::{MessageFailure, TurnEffects, TurnOutcome};
-use crate::encoding::TimerOrigin;
 use crate::id::NodeId;
+use crate::job::encoding::TimerOrigin;
 use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit};
 use crate::jobs::executor::replace_text;
-use crate::nudge::Nudge;
 use crate::store::actors::turns::{CloseOutcome, CloseTurn};
 use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
 use crate::store::{AttemptDetails, FinishedAttempt, NewJob, StoreResult};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 impl Host {
     pub(super) fn ran(&mut self, actor: &mut Actor, ran: TurnOutcome) {

@@ -8,7 +8,6 @@ use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::host_event::HostEvent;
-use crate::nudge::Nudge;
 use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
@@ -18,6 +17,7 @@ use crate::store::{
     ClaimDue, Finish, Insert, Inserted, JobRow, Lookup, NextDue, Release, Start, StoreError,
     StoreResult, Upcoming,
 };
+use crate::wire::nudge::Nudge;
 
 /// An input of the host.
 #[derive(Clone, Debug)]

@@ -16,10 +16,10 @@ use super::effect::{Effect, Event};
 use crate::durable::bounds::UNREADABLE_STATE_DELAY;
 use crate::durable::frame::HostFrame;
 use crate::durable::record::HANDED_OVER;
-use crate::encoding::Unreadable;
 use crate::id::NodeId;
+use crate::job::encoding::Unreadable;
+use crate::job::queue::{HandlerQueue, queue_name};
 use crate::job::{Disposition, JobSpec, truncate_error};
-use crate::queue::{HandlerQueue, queue_name};
 use crate::store::AttemptDetails;
 use crate::store::actors::state::StateKey;
 

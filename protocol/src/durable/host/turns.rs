@@ -15,11 +15,11 @@ use crate::durable::bounds::TURN_MESSAGES_MAX;
 use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
 use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
-use crate::nudge::Nudge;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{NextWork, OpenTurn, OpenedTurn};
 use crate::store::jobs::serial_chunks::may_follow;
 use crate::store::{Release, StoreResult};
+use crate::wire::nudge::Nudge;
 
 /// The number of successive conflicts after which calls are stored, so that the store orders them.
 const CONFLICTS_MAX: u8 = 3;

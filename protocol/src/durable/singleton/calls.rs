@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::record::Holder;
 use super::wire::{Reply, Request};
-use crate::encoding::phrases::{ITS_REPLY_IS_INVALID, SINGLETON_MESSAGE_INVALID};
 use crate::id::NodeId;
+use crate::job::encoding::phrases::{ITS_REPLY_IS_INVALID, SINGLETON_MESSAGE_INVALID};
 use crate::machine::Machine;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StoreError;

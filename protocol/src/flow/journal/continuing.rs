@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use super::{FlowStop, Journal};
-use crate::encoding::MailKind;
 use crate::job::Claim;
+use crate::job::encoding::MailKind;
 use crate::store::flows::runs::Continue;
 
 /// The name of the step that ends a run. It is never stored.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use super::declared_state::{Declared, FailedWork};
 use super::{Fault, FlowStop, Journal, JournalEntry, failed_outcomes};
-use crate::encoding::FatalMistake;
 use crate::flow::children::StartedChildren;
 use crate::flow::error::StepError;
 use crate::flow::notes::Note;
 use crate::job::Recorded;
+use crate::job::encoding::FatalMistake;
 use crate::store::flows::mailbox::read_outcome;
 
 impl Journal {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::inference_state::Origin;
 use super::{Blame, DEADLINE_STEP, Fault, FlowStop, Journal};
-use crate::encoding::StepBackoff;
 use crate::flow::notes::Note;
+use crate::job::encoding::StepBackoff;
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, RetryPolicy};
 
 impl Journal {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::Journal;
 use super::declared_state::FailedWork;
-use crate::encoding::StepBackoff;
 use crate::flow::notes::{FailureKind, Note, StepFailure};
 use crate::flow::retries::{RetryState, StoredBackoff};
+use crate::job::encoding::StepBackoff;
 use crate::job::{AttemptEnd, Claim, Disposition, RetryPolicy};
 use crate::store::SaveStep;
 use crate::time::Instant;

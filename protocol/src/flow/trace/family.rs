@@ -3,9 +3,9 @@
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
-use crate::encoding::MailKind;
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
+use crate::job::encoding::MailKind;
 use crate::sorted::{OrderBy, SortedMap};
 use crate::store::flows::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::trace::ChildEntry;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
 use super::family::{FamilyBars, arrival};
-use crate::encoding::MailKind;
 use crate::flow::failed_step::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
+use crate::job::encoding::MailKind;
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::inspect::bounds::TRACED_MAIL_MAX;

@@ -51,8 +51,8 @@ use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
 use crate::bounds::{RIVAL_CHECK, STEAL_BATCH_MAX};
 use crate::fair::{Overload, Sharing};
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::bounds::{AFFINITY_WAIT, DEQUE_CAPACITY_MAX, OFFER_EXPIRY};
@@ -64,13 +64,13 @@ use crate::jobs::polling::{ClaimPoller, ClaimTrigger, PollConfig};
 use crate::jobs::roles::{PeerProfile, Roles};
 use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
-use crate::nudge::Nudge;
-use crate::peers::Peers;
-use crate::router::Router;
+use crate::routing::peers::Peers;
+use crate::routing::router::Router;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Retake;
-use crate::survey::JobScope;
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
+use crate::wire::survey::JobScope;
 
 /// The maximum number of idle thieves that a node remembers, so that it can notify them of new
 /// work.

@@ -8,9 +8,9 @@ use super::suspect_routing::SuspectRouting;
 use crate::fair::BlockedKinds;
 use crate::id::HandlerName;
 use crate::job::JobSpec;
+use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::jobs::quarantine::Quarantine;
-use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
-use crate::peers::Peers;
+use crate::routing::peers::Peers;
 use crate::sorted::SortedSet;
 
 /// The conditions that currently exclude jobs from this node.

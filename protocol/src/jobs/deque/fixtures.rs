@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::DequeEntry;
-use crate::handlers::HandlerSet;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, Due, JobSpec};
 use crate::jobs::placement::{KnownHandlers, RunsAt};
 use crate::time::Instant;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::job::JobSpec;
-use crate::obstacle::ExcludedJobs;
+use crate::job::obstacle::ExcludedJobs;
 use crate::time::Instant;
 
 /// After a job has failed on a node, how long that node leaves the job's last attempt to its

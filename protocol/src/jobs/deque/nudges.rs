@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use crate::id::NodeId;
 use crate::jobs::bounds::NUDGE_PAUSE;
-use crate::nudge::Nudge;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// The peers that were nudged less than [`NUDGE_PAUSE`] ago. The first nudge to a peer is sent at
 /// once. Nudges during the pause are merged into at most two. The merged nudges are sent when the

@@ -13,7 +13,7 @@ use crate::bounds::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::id::{FencingToken, JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
 use crate::jobs::bounds::{INLINE_ARGUMENT_BYTES_MAX, OFFER_INLINE_BYTES_MAX};
-use crate::load::LoadReport;
+use crate::member::load::LoadReport;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::stream::{Offer, OfferedJob};

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use super::order::DequeEntry;
 use crate::bounds::RIVAL_CHECK;
+use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::executor::DepartedJob;
-use crate::queue::HandlerQueue;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 

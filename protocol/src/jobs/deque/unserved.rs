@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use crate::handlers::HandlersDigest;
 use crate::id::HandlerName;
+use crate::job::handlers::HandlersDigest;
 use crate::jobs::notice::Notice;
 use crate::member::Member;
 use crate::sorted::SortedMap;
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn flood_of_notices_causes_one_query_every_five_seconds_and_one_after_its_end() {
-        let nudge = crate::nudge::Nudge::WAKE;
+        let nudge = crate::wire::nudge::Nudge::WAKE;
         let announced = Notice::Announced { node: None, nudge, ticket: 0 };
         for (is_poller, notice, expected) in [
             (false, Notice::Nudge(nudge), &[1_000, 6_000, 11_000][..]),

@@ -7,7 +7,7 @@ use super::chunks::ChunkPosition;
 use super::report::{Assignment, CompletionBatch, ExecutorReport, FinishReceipt, Serial};
 use crate::id::Generation;
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Recorded};
-use crate::peers::Peers;
+use crate::routing::peers::Peers;
 use crate::store::{StoreError, StoreResult};
 
 /// An input to the executor.

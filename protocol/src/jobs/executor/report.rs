@@ -7,9 +7,9 @@ use crate::fair::BlockedKinds;
 use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::credit::ExecutorPace;
-use crate::nudge::Nudge;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::store::{Finish, FinishedAttempt};
+use crate::wire::nudge::Nudge;
 
 /// A serial number that identifies a job within one executor. The numbers are assigned in arrival
 /// order and never reused.

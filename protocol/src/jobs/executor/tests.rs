@@ -1,13 +1,13 @@
 //! Tests the executor by asserting its exact effects.
 
 use super::*;
-use crate::backoff::with_jitter;
 use crate::id::FencingToken;
 use crate::job::{Claim, JobSpec, Overrides, Terms};
 use crate::jobs::bounds::STARTED_AHEAD_WAIT;
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, spec};
 use crate::store::{Holdings, StoreError};
+use crate::time::backoff::with_jitter;
 
 pub(super) const NOW: Generation = Generation(3);
 const BEFORE: Generation = Generation(1);

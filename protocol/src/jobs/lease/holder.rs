@@ -17,13 +17,13 @@ use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
-use crate::links::{LinkObservation, LinkReport, Links};
 use crate::machine::Machine;
 use crate::member::MemberState;
-use crate::nudge::Nudge;
+use crate::member::links::{LinkObservation, LinkReport, Links};
 use crate::sorted::SortedSet;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// An input to a [`LeaseHolder`].
 #[derive(Clone, Debug)]

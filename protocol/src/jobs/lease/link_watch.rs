@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::bounds::MEMBERS_MAX;
-use crate::handlers::HandlersDigest;
 use crate::id::{NodeId, Owner};
-use crate::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
+use crate::job::handlers::HandlersDigest;
 use crate::member::MemberState;
+use crate::member::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::LeaseRow;
 use crate::time::Instant;

@@ -99,10 +99,10 @@ impl Watchers {
 #[cfg(test)]
 mod tests {
     use super::super::{Effect, Input, Outcomes, WaiterId};
-    use crate::hint::Hint;
     use crate::job::Recorded;
     use crate::jobs::deque::fixtures::{at_ms, node, spec};
     use crate::machine::Machine;
+    use crate::wire::hint::Hint;
 
     fn hints(it: &mut Outcomes) -> Vec<Effect> {
         std::iter::from_fn(|| it.poll_effect())

@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use super::victim::Prospect;
-use crate::backoff::backoff;
 use crate::bounds::MEMBERS_MAX;
-use crate::ewma::ewma;
 use crate::id::NodeId;
 use crate::jobs::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
 use crate::jobs::deque::lifelines_of;
-use crate::load::{Load, LoadReport};
+use crate::member::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::membership::round_trip::RoundTrips;
 use crate::sorted::SortedMap;
+use crate::time::backoff::backoff;
+use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
 
 /// The shortest timeout for a steal request, however close the victim is. This is the lower bound

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use meshwork_test_support::sized;
 
-use crate::hint::client_name;
 use crate::id::{Generation, NodeId, Tenant};
 use crate::live::directory::PeerListing;
 use crate::live::effect::{Effect, SubjectUpdate};
@@ -23,6 +22,7 @@ use crate::store::nodes::subscribers::ListSubscribers;
 use crate::store::{Apply, JobTable, StoreTime};
 use crate::time::Instant;
 use crate::wire::codec;
+use crate::wire::hint::client_name;
 use crate::wire::parcel::ParcelService;
 
 const NODES: usize = 3;

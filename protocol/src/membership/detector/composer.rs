@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::peer_records::PeerRecords;
 use crate::id::{Generation, NodeId};
-use crate::load::{Load, LoadReport, LoadTable};
+use crate::member::load::{Load, LoadReport, LoadTable};
+use crate::member::tags::Tags;
 use crate::member::{Member, MemberState};
 use crate::membership::dissemination::GossipQueue;
-use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::{DatagramBody, DatagramWriter, Sender};
 

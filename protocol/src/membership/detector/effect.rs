@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::id::NodeId;
-use crate::load::Load;
+use crate::member::load::Load;
 use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip};
 use crate::wire::datagram::{Addressee, Datagram, Sender};
 

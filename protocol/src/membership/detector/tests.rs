@@ -4,12 +4,12 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX};
-use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
-use crate::load::Load;
+use crate::job::handlers::HandlersDigest;
+use crate::member::load::Load;
+use crate::member::tags::Tags;
 use crate::membership::bounds::RELAYS_MAX;
 use crate::membership::{ProbeVerdict, suspicion};
-use crate::tags::Tags;
 use crate::wire::codec;
 use crate::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;
 

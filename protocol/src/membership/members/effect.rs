@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use crate::id::{Generation, Owner};
-use crate::load::LoadReport;
+use crate::member::load::LoadReport;
+use crate::member::tags::Tags;
 use crate::membership::{ChangedRecords, MembershipEvent, ProbeVerdict, ReceivedGossip};
-use crate::tags::Tags;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{GossipResponse, Request, StreamError};
 

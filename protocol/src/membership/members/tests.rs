@@ -6,11 +6,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::bounds::FRAME_BYTES_MAX;
-use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
-use crate::load::{Load, LoadReport};
+use crate::job::handlers::HandlersDigest;
+use crate::member::load::{Load, LoadReport};
+use crate::member::tags::Tags;
 use crate::membership::{Change, MembershipEvent};
-use crate::tags::Tags;
 use crate::wire::bounds::STATE_CHUNK_MEMBERS_MAX;
 use crate::wire::stream::{ResponseReader, encode_frame, response_frames};
 

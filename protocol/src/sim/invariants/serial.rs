@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::encoding::TimerOrigin;
 use crate::id::{JobId, Tenant};
 use crate::job::JobState;
+use crate::job::encoding::TimerOrigin;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;

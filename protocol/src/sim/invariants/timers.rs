@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::encoding::TimerOrigin;
 use crate::id::JobId;
+use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec, JobState};
 use crate::sim::Path;
 use crate::sim::store::{Applied, RowChange};

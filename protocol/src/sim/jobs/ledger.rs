@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::durable::{Codec, Observations, TimerEntry, TurnData, message_of_timer};
-use crate::encoding::TimerOrigin;
 use crate::id::{JobId, NodeId};
+use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec, Terms};
 use crate::store::NewJob;
 

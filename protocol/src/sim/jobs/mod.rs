@@ -42,8 +42,8 @@ pub use self::output::{Output, Refused};
 pub use self::periodic::Periodic;
 pub use self::runner::HandlerPoll;
 use crate::fair::Sharing;
-use crate::handlers::HandlerSet;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use crate::job::handlers::HandlerSet;
 use crate::job::{JobSpec, RetryPolicy};
 use crate::jobs::deque::{
     DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
@@ -56,10 +56,10 @@ use crate::jobs::polling::PollConfig;
 use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::PeerProfile;
 use crate::jobs::steal::{self, RateLimit, StealConfig, Thief};
-use crate::links::Links;
-use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
+use crate::member::links::Links;
+use crate::member::load::Load;
 use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
 use crate::membership::ring_members::RingMembers;

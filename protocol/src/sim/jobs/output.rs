@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::messages::{Message, NodePart, RequestId, SimStoreCall, StepBegan};
 use super::runner::HandlerPoll;
-use crate::hint::Hint;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::jobs::outcomes::{AwaitReply, WaiterId};
-use crate::load::Load;
 use crate::member::Member;
+use crate::member::load::Load;
 use crate::schedule;
 use crate::wire::datagram::DatagramBody;
+use crate::wire::hint::Hint;
 use crate::wire::stream::Offer;
 
 /// An effect of a node's job state machines, which the world executes.

@@ -4,8 +4,8 @@ use super::{Jobs, Message, NodePart, Output, SimStoreCall, ToDeque, ToStealer};
 use crate::jobs::deque::{Input as ToDispatcher, JobSource};
 use crate::jobs::lease;
 use crate::jobs::steal::{AskError, Effect, Input, TransferError};
-use crate::links::LinkObservation;
 use crate::machine::Machine;
+use crate::member::links::LinkObservation;
 use crate::store::{ClaimsOf, StoreError, Transfer};
 use crate::time::Instant;
 

@@ -11,7 +11,6 @@ use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
 use crate::jobs::notice::Notice;
 use crate::jobs::outcomes::{AwaitReply, Input, WaiterId};
-use crate::nudge::Nudge;
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{
     LedgerMessage, LedgerOp, Message, NodePart, Refused, SimStoreCall, ToActors, ToDeque,
@@ -19,6 +18,7 @@ use crate::sim::jobs::{
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
 use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
+use crate::wire::nudge::Nudge;
 
 /// How long a client waits for a ticket before resubmitting the job. At the same interval, a
 /// waiting client checks that its node is still alive.

@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::id::Owner;
-use crate::process::{ProcessId, ProcessToken};
+use crate::member::process::{ProcessId, ProcessToken};
 use crate::sim::host::HostIx;
 use crate::store::LeaseRow;
 use crate::transport::link_group::LinkGroup;

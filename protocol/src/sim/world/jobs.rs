@@ -10,7 +10,6 @@ use crate::jobs::deque::ServiceChange;
 use crate::jobs::lease;
 use crate::jobs::notice::Notice;
 use crate::jobs::quarantine::QuarantineChange;
-use crate::nudge::Nudge;
 use crate::relay::route::is_relayed;
 use crate::sim::host::{HostExit, HostIx};
 use crate::sim::jobs::{
@@ -27,6 +26,7 @@ use crate::store::{
 };
 use crate::time::Instant;
 use crate::wire::datagram::{DatagramBody, DatagramWriter};
+use crate::wire::nudge::Nudge;
 
 /// The wall-clock time at which the simulation starts, in milliseconds since the Unix epoch.
 const ORIGIN_MS: u64 = 1_700_000_000_000;
@@ -164,7 +164,7 @@ impl World {
     }
 
     /// Returns the causes for which a running host counts other nodes as unlinked.
-    pub fn unlinked(&self, host: HostIx) -> Vec<crate::links::UnlinkCause> {
+    pub fn unlinked(&self, host: HostIx) -> Vec<crate::member::links::UnlinkCause> {
         let jobs = self.hosts[host].machines.iter().filter_map(|it| it.jobs.as_deref());
         jobs.flat_map(|it| it.links.unlinked()).map(|(_, peer)| peer.cause).collect()
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::bounds::DATAGRAM_BYTES_MAX;
 use crate::id::{Generation, Incarnation, JobId, NodeId};
 use crate::jobs::{lease, steal};
-use crate::load::Load;
+use crate::member::load::Load;
 use crate::member::{Member, MemberState};
 use crate::membership::members::{self, Target};
 use crate::membership::parts::Parts;

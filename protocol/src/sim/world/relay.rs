@@ -1,7 +1,6 @@
 //! Delivers the hints that travel through the store. They pass firewalls and partitions, but may be lost.
 
 use super::World;
-use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::jobs::outcomes;
 use crate::relay::route::as_body;
@@ -10,6 +9,7 @@ use crate::sim::jobs::{Message, of_datagram};
 use crate::sim::machines::Input;
 use crate::sim::state::Event;
 use crate::wire::datagram::{Datagram, DatagramBody};
+use crate::wire::hint::Hint;
 
 impl World {
     pub(super) fn relay_hint(&mut self, from: HostIx, to: Option<&NodeId>, hint: Hint) {

@@ -4,7 +4,6 @@ use super::{Swap, World};
 use crate::id::JobId;
 use crate::jobs::deque::PendingInserts;
 use crate::jobs::notice::Notice;
-use crate::nudge::Nudge;
 use crate::schedule::messages::{Input, ScheduleCall};
 use crate::schedule::{ScheduleDefinition, ScheduleRecord, record};
 use crate::sim::host::HostIx;
@@ -16,6 +15,7 @@ use crate::store::{
     Apply, JobTable, Leases, ReadSchedules, Request, ScheduleRow, StoreError, StoreResult,
     SwapSchedule, Swapped,
 };
+use crate::wire::nudge::Nudge;
 
 fn unavailable() -> StoreError {
     StoreError::Failed("the store is unavailable (simulated failure)".into())

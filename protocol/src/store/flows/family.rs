@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 
 use super::mailbox::MailRecord;
-use crate::encoding::MailKind;
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::job::encoding::MailKind;
 use crate::store::request::Request;
 
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.

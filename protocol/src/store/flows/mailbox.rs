@@ -28,9 +28,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::encoding::MailKind;
 use crate::id::{JobId, SignalName};
 use crate::job::Recorded;
+use crate::job::encoding::MailKind;
 use crate::store::request::Request;
 
 /// The maximum number of children of one job. One transaction cancels them, in about a second.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::status::{JobStatus, Readiness};
-use crate::handlers::HandlersDigest;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobState;
+use crate::job::handlers::HandlersDigest;
 use crate::store::clock::StoreTime;
 use crate::store::limits::rules::SetLimit;
 use crate::store::request::Request;
@@ -157,7 +157,7 @@ pub enum CensusPart {
     /// A lane's jobs that a limit has parked.
     Parked,
     /// A lane's scheduled and failed jobs whose due time is
-    /// [distant](crate::encoding::Halted::is_distant). The failed ones are
+    /// [distant](crate::job::encoding::Halted::is_distant). The failed ones are
     /// halted flows. They are counted separately, so that a bounded scan finds them even among many
     /// sleeping flows.
     Distant,

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 
 use crate::id::{HandlerName, JobId, NodeId, Tenant};
+use crate::job::progress::Progress;
 use crate::job::{JobSpec, JobState};
 use crate::options::EnqueueOptions;
-use crate::progress::Progress;
 use crate::store::fair_queue::TrafficClass;
 use crate::store::jobs::attempts::AttemptRecord;
 use crate::store::nodes::recovery::Charges;

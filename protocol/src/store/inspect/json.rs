@@ -9,8 +9,8 @@ use super::census::Counts;
 use super::jobs::{AttemptError, JobDetails, JobSummary};
 use crate::id::{JobId, NodeId, QueueName};
 use crate::job::JobState;
+use crate::job::progress::Progress;
 use crate::options::EnqueueOptions;
-use crate::progress::Progress;
 use crate::store::flows::steps::StepRecord;
 use crate::time::micros;
 

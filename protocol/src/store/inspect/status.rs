@@ -6,8 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::jobs::JobSummary;
-use crate::encoding::Halted;
 use crate::job::JobState;
+use crate::job::encoding::Halted;
 
 /// What a job is doing, as shown in overviews and selected by searches.
 ///

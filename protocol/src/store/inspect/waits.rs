@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::jobs::JobSummary;
-use crate::encoding::Suspension;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
-use crate::obstacle::Obstacle;
+use crate::job::encoding::Suspension;
+use crate::job::obstacle::Obstacle;
 use crate::sorted::SortedMap;
 use crate::store::flows::steps::StepRecord;
 use crate::store::limits::rules::LimitScope;

@@ -12,7 +12,7 @@ use super::queues::HandlerQueue;
 pub use crate::fair::Reserve;
 use crate::id::{NodeId, Tenant};
 use crate::job::ClaimedJob;
-use crate::router::{KEY_NODES, Router, rank};
+use crate::routing::router::{KEY_NODES, Router, rank};
 use crate::sorted::{OrderBy, SortedMap};
 use crate::store::request::Request;
 

@@ -14,8 +14,8 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::id::{NodeId, Owner};
+use crate::job::progress::Progress;
 use crate::job::{Claim, Disposition, JobState};
-use crate::progress::Progress;
 use crate::store::request::Request;
 
 /// The number of most recent attempt errors that are kept per job.

@@ -105,7 +105,7 @@ pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
 pub struct RunNow {
     /// The ids of the jobs.
     pub jobs: Vec<JobId>,
-    /// Whether only [halted](crate::encoding::Halted) jobs are changed.
+    /// Whether only [halted](crate::job::encoding::Halted) jobs are changed.
     pub only_halted: bool,
 }
 

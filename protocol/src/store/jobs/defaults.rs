@@ -13,9 +13,9 @@
 //!
 //! Once applied, the values belong to the job, and later registrations do not change them.
 
-pub use crate::defaults::{HandlerDefaults, Inherits, MAX_ATTEMPTS_DEFAULT};
-use crate::handlers::HandlerSet;
 use crate::job::JobSpec;
+pub use crate::job::defaults::{HandlerDefaults, Inherits, MAX_ATTEMPTS_DEFAULT};
+use crate::job::handlers::HandlerSet;
 
 impl Inherits {
     /// Returns `job` as a store keeps it. If `defaults` is set, its values replace the job's

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::id::JobId;
+use crate::job::progress::Progress;
 use crate::job::{FinalCause, JobState, Recorded};
-use crate::progress::Progress;
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::handlers::HandlersDigest;
 use crate::id::{HandlerName, NodeId, Tenant};
+use crate::job::handlers::HandlersDigest;
 use crate::store::request::Request;
 
 /// Summarizes the waiting jobs of the handlers that a node last registered.

@@ -1,7 +1,7 @@
 //! Named queues, and the store requests that pause, resume and list them.
 
 use crate::id::{HandlerName, QueueName};
-pub use crate::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
+pub use crate::job::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
 use crate::sorted::SortedMap;
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;

@@ -29,9 +29,9 @@ use super::jobs::queues::HandlerQueue;
 use super::nodes::leases::LeaseRow;
 use super::nodes::recovery::{Charges, CrashRule, LeaseEnd, Strikes};
 use super::request::Request;
-use crate::defaults::HandlerDefaults;
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
+use crate::job::defaults::HandlerDefaults;
+use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobSpec, JobState};
 use crate::sorted::{SortedMap, SortedSet};
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::recovery::{LeaseEnd, Orphaned};
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, JobId, NodeId, Owner, StoreId};
+use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobState};
-use crate::process::{ProcessId, ProcessToken};
+use crate::member::process::{ProcessId, ProcessToken};
 use crate::store::request::Request;
 
 /// Registers generation `max(previous + 1, at_least)` of a node, with a new lease. If the previous

@@ -1,8 +1,8 @@
 //! The requests that carry traffic between processes that share only the store.
 
-use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::store::request::Request;
+use crate::wire::hint::Hint;
 
 /// The size at which a batch of parcels is full. Such a batch delays other requests no longer than
 /// one large job does.

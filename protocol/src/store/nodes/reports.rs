@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::recovery::LeaseEnd;
 use crate::bounds::LEASE_TERM_DEFAULT;
 use crate::id::{Generation, NodeId, Owner, QueueName};
+use crate::job::obstacle::Exclusion;
 use crate::member::{Member, MemberState};
-use crate::obstacle::Exclusion;
 use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
-use crate::survey::JobScope;
+use crate::wire::survey::JobScope;
 
 /// The minimum time for which the row of a departed node is kept. The node's process may only have
 /// been frozen. If it resumes, the generation in that row lets the store reject the process's

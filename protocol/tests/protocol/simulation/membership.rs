@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{Generation, Incarnation, NodeId};
-use meshwork_protocol::load::Load;
 use meshwork_protocol::member::MemberState;
+use meshwork_protocol::member::load::Load;
 use meshwork_protocol::membership::dissemination::send_limit;
 use meshwork_protocol::membership::{Change, SwimConfig, suspicion};
 use meshwork_protocol::sim::invariants::converged;

@@ -15,10 +15,10 @@ use actix_rt::time::{sleep, timeout};
 use indicatif::ProgressBar;
 use meshwork::JobId;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
-use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{Insert, Inserted, Lookup, StoreError, StoreResult};
+use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::mpsc::Receiver;
 
 use super::backlog::ImportBacklog;

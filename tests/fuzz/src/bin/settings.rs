@@ -5,7 +5,8 @@
 use std::io::Write;
 
 use libfuzzer_sys::fuzz_target;
-use meshwork::{Mesh, MeshBuilder, SettingError};
+use meshwork::{Mesh, MeshBuilder};
+use meshwork::setup::SettingError;
 use tempfile::NamedTempFile;
 
 fn read(bytes: &[u8]) -> Result<MeshBuilder, SettingError> {

@@ -68,7 +68,7 @@ pub fn node(world: &World) -> MeshBuilder {
 }
 
 fn at_once(error: impl std::fmt::Display) -> JobError {
-    JobError::retry_after(Duration::ZERO, error)
+    JobError::retry_after(Duration::ZERO, error.to_string())
 }
 
 struct Run<'a> {

@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{Client, JobState, MeshBuilder};
+use meshwork::{Client, MeshBuilder};
 
 use super::handler::{Flow, Record, node};
 use super::program::{Generator, Mix, Program, Reference};

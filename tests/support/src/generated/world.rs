@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use meshwork::admin::JobState;
 use meshwork::flows::RewindError;
-use meshwork::{Client, JobId, JobState, Mesh, SendSignal};
+use meshwork::{Client, JobId, Mesh, SendSignal};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::{Prune, StoreResult};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Debounce, Disposition, Due, JobSpec, JobState, Terms,
 };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{Owner, Tenant};
+use meshwork_protocol::job::encoding::TimerOrigin;
 use meshwork_protocol::job::{Due, JobSpec, Terms};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::actors::turns::*;

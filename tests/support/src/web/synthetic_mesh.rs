@@ -4,9 +4,11 @@
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::LocalBoxFuture;
+use meshwork::membership::{HashRing, MemberState};
+use meshwork::monitoring::{HealthReport, Sample};
 use meshwork::web::source::{MemberView, Observation, Reading, Source};
 use meshwork::web::{Access, Dashboard, Listener, Serving};
-use meshwork::{HashRing, HealthReport, JobId, MemberState, Mesh, NodeId, Overviews, Sample};
+use meshwork::{JobId, Mesh, NodeId, Overviews};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::StoreResult;
 

@@ -5,12 +5,12 @@ use std::ops::Not;
 use std::time::Duration;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
-use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use uuid::Uuid;
 

@@ -6,13 +6,13 @@ use std::collections::{HashMap, HashSet};
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::sorted::{OrderBy, SortedMap};
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
 };
+use meshwork_protocol::wire::nudge::Nudge;
 use tokio_postgres::Row;
 use uuid::Uuid;
 

@@ -3,9 +3,9 @@
 //! Jobs are sampled by `jobs.seq`, because `job_states.seq` is a different sequence and has no index.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::encoding::Halted;
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{HandlerName, QueueName};
+use meshwork_protocol::job::encoding::Halted;
+use meshwork_protocol::job::handlers::HandlersDigest;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::inspect::census::*;
 use meshwork_protocol::store::{CountJobs, Counts, Request, SetLimit, StoreResult, StoreTime};

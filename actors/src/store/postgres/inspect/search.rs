@@ -17,9 +17,9 @@
 //! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
 //! | `$31` to `$35` | the interval of a `During`, and its three flags |
 
-use meshwork_protocol::encoding::Suspension;
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::encoding::Suspension;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, Needle, Scanned, SearchIndex, before_quotes_pattern, preview,
 };

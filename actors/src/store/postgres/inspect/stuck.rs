@@ -1,6 +1,6 @@
 //! Executes [`FindStuck`].
 
-use meshwork_protocol::encoding::Unreadable;
+use meshwork_protocol::job::encoding::Unreadable;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use tokio_postgres::Row;
 

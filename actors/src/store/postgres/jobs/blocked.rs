@@ -11,8 +11,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use actix_rt::time::{Instant, sleep};
-use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::store::Insert;
+use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
 use crate::store::postgres::bounds::{KEY_LOCK_WAIT, LOCK_WAIT};

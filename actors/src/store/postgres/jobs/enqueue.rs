@@ -4,16 +4,16 @@ use std::collections::HashMap;
 
 use futures_util::future::try_join_all;
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, Prerequisite, Terms};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::{Inserted, StoreError};
-use meshwork_protocol::trace::TraceContext;
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
-use crate::jobs::batch::{Batch, Tickets};
-use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use crate::request::batch::{Batch, Tickets};
 use crate::request::checks::{checked_job, checked_requests};
+use crate::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::store::postgres::connect::explain;
 use crate::store::postgres::query::query;
 use crate::store::postgres::rows::{after_ms, at_ms, job_id, millis, saturated, uuid};

@@ -1,8 +1,8 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{FinalCause, JobState};
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::jobs::lookup::{failure, outcome};
 use meshwork_protocol::store::{JobRow, Lookup, StoreResult};
 use tokio_postgres::Row;

@@ -14,9 +14,9 @@ use actix_rt::Arbiter;
 use actix_rt::time::{Instant, sleep, timeout};
 use deadpool_postgres::{ClientWrapper, Object};
 use futures_util::future::{BoxFuture, join};
-use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::watch;
 use tokio_postgres::{Client, Error, Row};
 

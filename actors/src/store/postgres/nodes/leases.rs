@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use actix_rt::time::Instant;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, NodeId, Owner, QueueName, StoreId,
 };
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::job::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::store::nodes::recovery::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
     ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,

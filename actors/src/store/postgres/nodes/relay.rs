@@ -5,11 +5,11 @@
 //! full socket would block the server's notification queue.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::hint::{Hint, is_client};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::jobs::bounds::WATCH_TERM;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::nodes::relay::{SendHints, StoredParcel, SwapParcels};
+use meshwork_protocol::wire::hint::{Hint, is_client};
 
 use crate::store::postgres::connection::{ParcelCursor, PgConnection, PgError};
 use crate::store::postgres::notices::NOBODY;

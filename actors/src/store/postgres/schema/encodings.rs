@@ -1,12 +1,12 @@
 //! The named predicates and values for states that are stored inside other columns.
-//! [`meshwork_protocol::encoding`] has their Rust types.
+//! [`meshwork_protocol::job::encoding`] has their Rust types.
 //!
 //! A statement writes them as `{NAME(argument, ..)}`, or as `{NAME}` if they have no argument. They
 //! expand to plain text instead of function calls, so that the planner can match them with partial
 //! indexes. No parentheses are added: use the `NOT_` form to negate a predicate.
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::encoding::Halted;
 
 use super::transitions::split_call;
 
@@ -84,7 +84,7 @@ pub(super) fn expand(call: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use meshwork_protocol::encoding::{MailKind, TimerOrigin};
+    use meshwork_protocol::job::encoding::{MailKind, TimerOrigin};
 
     use super::expand;
 

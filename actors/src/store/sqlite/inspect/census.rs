@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::encoding::Halted;
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::encoding::Halted;
+use meshwork_protocol::job::handlers::HandlersDigest;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::inspect::census::*;
 use meshwork_protocol::store::{CountJobs, Counts};

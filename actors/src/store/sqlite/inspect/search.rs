@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::encoding::Suspension;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
-use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::job::encoding::Suspension;
+use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;

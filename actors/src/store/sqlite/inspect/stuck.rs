@@ -1,7 +1,7 @@
 //! Executes [`FindStuck`].
 
-use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::encoding::Unreadable;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use rusqlite::{Params, Row};
 

@@ -7,7 +7,7 @@
 //! claim, that read takes no write lock.
 
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::nudge::Nudge;
+use meshwork_protocol::wire::nudge::Nudge;
 
 use crate::store::sqlite::columns::unsigned;
 use crate::store::sqlite::connection::Connection;

@@ -1,7 +1,7 @@
 //! Records and applies the [defaults of handlers](meshwork_protocol::store::jobs::defaults).
 
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, HandlerName, QueueName};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 use meshwork_protocol::store::{Inserted, NewJob, queue_name, unless_default};
 use rusqlite::OptionalExtension;

@@ -1,14 +1,14 @@
 //! Executes the requests that insert jobs.
 
 use meshwork_protocol::id::{FencingToken, JobId, QueueName};
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, JobState, Overrides};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::bounds::NUMBER_MAX;
 use meshwork_protocol::store::jobs::insert::insert_units;
 use meshwork_protocol::store::jobs::prerequisites::waiting;
 use meshwork_protocol::store::limits::gates::{InsertAdmission, admit_insert};
 use meshwork_protocol::store::{Insert, Inserted, NewJob};
-use meshwork_protocol::trace::TraceContext;
 use rusqlite::{CachedStatement, OptionalExtension, Statement, params};
 
 use super::announcements::announce;

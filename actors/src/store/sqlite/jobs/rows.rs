@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{FencingToken, HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{
     ClaimedJob, Debounce, Due, JobSpec, Overrides, Permit, RetryPolicy, Terms,
 };
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::bounds::NUMBER_MAX;
-use meshwork_protocol::trace::TraceContext;
 use rusqlite::Row;
 
 use crate::store::sqlite::columns::{name, number, unsigned};

@@ -1,7 +1,7 @@
 //! Records the queues that a handler set is restricted to, and excludes all other queues.
 
-use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::QueueName;
+use meshwork_protocol::job::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::store::{QueueSet, unless_default};
 use rusqlite::OptionalExtension;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, StoreId};
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::job::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::store::nodes::recovery::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
     ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,

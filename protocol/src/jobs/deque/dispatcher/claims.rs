@@ -18,18 +18,18 @@ use super::{ClaimInFlight, Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::{NodeId, Owner};
+use crate::job::obstacle::ExcludedJobs;
+use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::jobs::executor;
 use crate::jobs::polling::{ClaimTrigger, Fill};
-use crate::nudge::Nudge;
-use crate::obstacle::ExcludedJobs;
-use crate::queue::HandlerQueue;
 use crate::sorted::SortedMap;
 use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// Returns the size of a claim from a nearly empty store: a quarter of the deque, shared with the
 /// other nodes, and at least one.

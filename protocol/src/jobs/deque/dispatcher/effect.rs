@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::jobs::deque::budget::CreditReservation;
 use crate::jobs::deque::offers::offer_frame;
@@ -14,16 +14,16 @@ use crate::jobs::host_event::HostEvent;
 use crate::jobs::notice::Notice;
 use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::PeerProfile;
-use crate::load::LoadReport;
+use crate::member::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
-use crate::nudge::Nudge;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
-use crate::survey::Survey;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
+use crate::wire::nudge::Nudge;
 use crate::wire::stream::Offer;
+use crate::wire::survey::Survey;
 
 /// How an admitted job is to be inserted.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::ExecutorReport;
 use crate::jobs::host_event::{HostEvent, MeshView};
 use crate::jobs::notice::Notice;
-use crate::nudge::Nudge;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::wire::nudge::Nudge;
 
 impl Dispatcher {
     /// Tells the dispatcher that its node has a host of durable actors, which runs the messages of

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::{Dispatcher, InsertPlan};
 use crate::id::{FencingToken, Generation, NodeId, Tenant};
+use crate::job::obstacle::Obstacle;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::placement::EnqueueRefusal;
-use crate::nudge::Nudge;
-use crate::obstacle::Obstacle;
 use crate::sorted::SortedMap;
 use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 impl Dispatcher {
     /// Accepts all of `jobs` or none, and returns how each is to be inserted. The plans come back in

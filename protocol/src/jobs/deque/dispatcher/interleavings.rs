@@ -13,6 +13,8 @@ use super::super::fixtures::{claimed, digest_here, handler, handlers, node, owne
 use super::{DequeConfig, Dispatcher, Effect, Input, InsertPlan, JobSource};
 use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, JobId, Owner, Tenant};
+use crate::job::obstacle::{Exclusion, Obstacle};
+use crate::job::queue::HandlerQueue;
 use crate::job::{Claim, ClaimedJob, JobSpec, Permit};
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::deque::permits;
@@ -24,13 +26,11 @@ use crate::jobs::polling::PollConfig;
 use crate::jobs::roles::PeerProfile;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
-use crate::nudge::Nudge;
-use crate::obstacle::{Exclusion, Obstacle};
-use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::{Claimed, Rival};
 use crate::store::{ClaimDue, Inserted, Upcoming};
-use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
+use crate::wire::survey::{AttemptTally, JobScope, Survey};
 
 #[derive(Clone, Debug)]
 enum Op {

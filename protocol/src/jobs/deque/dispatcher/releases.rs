@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use super::{Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
+use crate::job::obstacle::{Exclusion, Obstacle};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::deque::chunk_buffer::ChunkBuffer;
 use crate::jobs::deque::order::{Deque, DequeEntry};
 use crate::jobs::deque::permits;
 use crate::jobs::quarantine;
-use crate::nudge::Nudge;
-use crate::obstacle::{Exclusion, Obstacle};
 use crate::sorted::{OrderBy, SortedMap};
 use crate::store::Release;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
+use crate::wire::nudge::Nudge;
 
 /// The longest time that a per-node limit keeps a job waiting in the deque while the node has
 /// enough slots for all its jobs. The job is then released to the store. Such a node releases at

@@ -6,9 +6,9 @@ use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::jobs::bounds::WORK_AHEAD;
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
-use crate::nudge::Nudge;
 use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::time::{Instant, micros};
+use crate::wire::nudge::Nudge;
 
 impl Dispatcher {
     /// Receives jobs from a claim, a steal or an audit.

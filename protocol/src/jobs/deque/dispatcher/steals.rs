@@ -3,10 +3,10 @@
 use super::{Dispatcher, Effect, OfferPlan};
 use crate::bounds::STEAL_BATCH_MAX;
 use crate::id::{NodeId, Owner};
+use crate::job::queue::HandlerQueue;
 use crate::jobs::deque::keyed::{KeyedSteals, need_of};
 use crate::jobs::deque::offers::Settled;
-use crate::load::Load;
-use crate::queue::HandlerQueue;
+use crate::member::load::Load;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
 

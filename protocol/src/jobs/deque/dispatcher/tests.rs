@@ -13,12 +13,12 @@ use super::super::fixtures::{
 use super::*;
 use crate::fair::{BlockedKinds, ClaimFilter, Limits, Rate, TenantOptions, TenantOptionsMap};
 use crate::id::FencingToken;
+use crate::job::obstacle::{ExcludedJobs, Obstacle};
 use crate::job::{ClaimedJob, Due, Terms};
 use crate::jobs::deque::ServiceChange;
 use crate::jobs::executor::{Assignment, DepartedJob, ExecutorReport};
 use crate::jobs::placement::{EnqueueRefusal, RunsAt};
-use crate::load::Load;
-use crate::obstacle::{ExcludedJobs, Obstacle};
+use crate::member::load::Load;
 use crate::store::jobs::affinity::Claimed;
 use crate::store::{Inserted, UnservedHandler, Upcoming};
 use crate::wire::datagram::DatagramBody;

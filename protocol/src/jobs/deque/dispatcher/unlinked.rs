@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::{Dispatcher, Effect};
 use crate::id::NodeId;
 use crate::job::JobSpec;
-use crate::nudge::Nudge;
 use crate::time::Instant;
+use crate::wire::nudge::Nudge;
 
 /// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. A
 /// claim on a distant database completes within half of this time. Waking a peer through the store

@@ -3,9 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::handlers::HandlersDigest;
 use crate::id::{FencingToken, Incarnation};
 use crate::job::ClaimedJob;
+use crate::job::handlers::HandlersDigest;
 use crate::jobs::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, job, node, numbers, owner, spec};
 use crate::jobs::steal::transfer::READ_BACK_TRIES_MAX;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::{Script, ScriptBranch, ScriptEnding, ScriptOp, TIMEOUT_MS};
-use crate::encoding::MailKind;
 use crate::flow::notes::{FailureKind, StepFailure};
 use crate::flow::polls::WAIT_SNOOZE;
 use crate::flow::{
     AfterTry, CONTINUE_STEP, Circumstances, Fault, FlowStop, Origin, RetryRule, StepKind,
     StepLookup,
 };
+use crate::job::encoding::MailKind;
 use crate::job::{AttemptEnd, JobSpec, RetryPolicy};
 use crate::sim::jobs::attempt_script::{AttemptAction, AttemptScript};
 use crate::sim::jobs::family::vary;

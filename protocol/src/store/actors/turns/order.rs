@@ -1,8 +1,8 @@
 //! The order of an actor's timers among its stored messages.
 
 use super::rows::{ClaimHolder, StoredMessage, StoredTimer};
-use crate::encoding::TimerOrigin;
 use crate::job::JobSpec;
+use crate::job::encoding::TimerOrigin;
 use crate::store::clock::{DueTime, StoreTime};
 
 /// The monotonic time since which a job has been due, and its seq.

@@ -27,9 +27,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::encoding::TimerOrigin;
-use crate::handlers::HandlerSet;
 use crate::id::{JobId, Owner};
+use crate::job::encoding::TimerOrigin;
+use crate::job::handlers::HandlerSet;
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::fair_queue::TrafficClass;

@@ -31,7 +31,7 @@ pub struct Hit {
     pub failed_on: Option<NodeId>,
     /// See [`preview`].
     pub preview: Option<String>,
-    /// See [`Suspension`](crate::encoding::Suspension).
+    /// See [`Suspension`](crate::job::encoding::Suspension).
     pub waiting: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! Finds the part of an error that may quote a job's data, so that a server can redact it.
 
-use crate::encoding::phrases::{COMMAND_LEADS, LEADS};
+use crate::job::encoding::phrases::{COMMAND_LEADS, LEADS};
 
 /// Returns the start of `error`, up to the point where it may quote data. Returns `None` if no
 /// phrase in `error` introduces such a quote.

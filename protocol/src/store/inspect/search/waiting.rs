@@ -1,7 +1,7 @@
 //! Selects suspended flows by what they wait for.
 
-use crate::encoding::{MailKind, Suspension};
 use crate::job::JobState;
+use crate::job::encoding::{MailKind, Suspension};
 
 /// The form of `JobQuery::waits_for` that stores apply. The default matches no job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

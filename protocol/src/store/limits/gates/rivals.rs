@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use super::meter::{GateRows, GateUsage};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
-use crate::queue::{HandlerQueue, queue_name};
+use crate::job::queue::{HandlerQueue, queue_name};
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::jobs::affinity::Rival;
 use crate::store::jobs::claims::{AffinityFilter, DueJobs};

@@ -1,8 +1,8 @@
 //! Reads the mailboxes of the in-memory table, and wakes the jobs that wait for their entries.
 
-use crate::encoding::Halted;
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::job::encoding::Halted;
 use crate::sorted::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;

@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use crate::encoding::Halted;
 use crate::id::QueueName;
+use crate::job::encoding::Halted;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::encoding::Suspension;
 use crate::id::{NodeId, QueueName};
 use crate::job::JobState;
+use crate::job::encoding::Suspension;
 use crate::sorted::{OrderBy, SortedSet};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;

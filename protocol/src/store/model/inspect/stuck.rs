@@ -1,8 +1,8 @@
 //! Implements [`FindStuck`] for the in-memory table.
 
 use super::census::lane_id;
-use crate::encoding::{Halted, Unreadable};
 use crate::job::JobState;
+use crate::job::encoding::{Halted, Unreadable};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};

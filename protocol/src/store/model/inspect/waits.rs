@@ -1,8 +1,8 @@
 //! Reads the reasons why jobs are waiting, from the in-memory table.
 
-use crate::handlers::HandlerSet;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
+use crate::job::handlers::HandlerSet;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::inspect::waits::{ReadWaits, WaitReason, WaitReasons};

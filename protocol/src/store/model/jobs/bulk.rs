@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::encoding::Halted;
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::job::encoding::Halted;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::inspect::status::Readiness;

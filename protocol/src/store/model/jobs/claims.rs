@@ -1,6 +1,6 @@
 //! Implements claims of due jobs for the in-memory table.
 
-use crate::handlers::HandlerSet;
+use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobState};
 use crate::sorted::SortedSet;
 use crate::store::bounds::CLAIM_MAX;

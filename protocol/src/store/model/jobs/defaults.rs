@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, Owner};
+use crate::job::handlers::HandlerSet;
 use crate::sorted::SortedMap;
 use crate::store::jobs::defaults::{HandlerDefaults, Inherits};
 use crate::store::jobs::insert::NewJob;

@@ -1,7 +1,7 @@
 //! Queues the jobs that have become due.
 
-use crate::handlers::HandlerSet;
 use crate::job::JobState;
+use crate::job::handlers::HandlerSet;
 use crate::store::bounds::PROMOTE_MAX;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::jobs::queues::of_handler;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::handlers::HandlerSet;
 use crate::id::HandlerName;
+use crate::job::handlers::HandlerSet;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;

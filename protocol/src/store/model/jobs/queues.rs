@@ -1,7 +1,7 @@
 //! Implements pausing, resuming and listing queues for the in-memory table.
 
-use crate::handlers::HandlerSet;
 use crate::id::{JobId, QueueName};
+use crate::job::handlers::HandlerSet;
 use crate::sorted::SortedMap;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;

@@ -1,7 +1,7 @@
 //! Requeues dead and cancelled jobs in the in-memory table.
 
-use crate::encoding::TimerOrigin;
 use crate::id::JobId;
+use crate::job::encoding::TimerOrigin;
 use crate::job::{FinalCause, JobState};
 use crate::sorted::{OrderBy, SortedMap};
 use crate::store::clock::StoreTime;

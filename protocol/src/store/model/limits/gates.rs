@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fair::{BlockedKinds, ClaimFilter};
-use crate::handlers::HandlerSet;
 use crate::id::{JobId, Tenant};
+use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobSpec, JobState};
 use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;

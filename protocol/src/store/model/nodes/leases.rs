@@ -1,7 +1,7 @@
 //! Registers, renews, lists and ends leases.
 
-use crate::handlers::HandlerSet;
 use crate::id::{Generation, Owner, StoreId};
+use crate::job::handlers::HandlerSet;
 use crate::job::{Claim, JobState};
 use crate::store::StoreError;
 use crate::store::clock::StoreTime;

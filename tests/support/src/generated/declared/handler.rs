@@ -180,8 +180,8 @@ async fn try_once(
         tokio::time::sleep(Duration::from_millis(ms)).await;
     }
     let result = match work {
-        Work::Flaky { failures, .. } if number <= failures => Err(JobError::retry(nth)),
-        Work::Refused => Err(JobError::permanent(nth)),
+        Work::Flaky { failures, .. } if number <= failures => Err(JobError::retry(nth.to_string())),
+        Work::Refused => Err(JobError::permanent(nth.to_string())),
         Work::HangsOnce if number == 1 => {
             end(false);
             std::future::pending().await

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use meshwork::JobId;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobId, JobState};
 
 use super::handler::{Flow, Number, node};
 use super::ledger::Ledger;

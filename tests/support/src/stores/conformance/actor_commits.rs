@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, JobState, Recorded};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::actors::bounds::MESSAGE_KEPT;
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
-use meshwork_protocol::trace::TraceContext;
 
 use super::actor_fixtures::*;
 use super::fixtures::*;

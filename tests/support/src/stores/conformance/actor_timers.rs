@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::encoding::TimerOrigin;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Recorded};
 use meshwork_protocol::store::actors::bounds::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use meshwork_protocol::store::actors::turns::*;

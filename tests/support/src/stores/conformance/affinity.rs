@@ -8,8 +8,8 @@ use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{JobId, Owner, Tenant};
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::peers::Peers;
-use meshwork_protocol::router::Router;
+use meshwork_protocol::routing::peers::Peers;
+use meshwork_protocol::routing::router::Router;
 use meshwork_protocol::store::jobs::affinity::{Reserve, ReservedRange};
 use meshwork_protocol::store::*;
 

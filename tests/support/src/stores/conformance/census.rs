@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meshwork_actors::store::census::take_census;
-use meshwork_protocol::encoding::Halted;
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
 use meshwork_protocol::overview::Workload;
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};

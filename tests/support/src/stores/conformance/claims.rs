@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{ClaimFilter, TenantOptions, TenantOptionsMap};
-use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
+use meshwork_protocol::job::handlers::HandlersDigest;
+use meshwork_protocol::job::progress::Progress;
+use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Overrides, Recorded, RetryPolicy, Terms,
 };
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::*;
-use meshwork_protocol::trace::TraceContext;
 
 use crate::stores::*;
 
@@ -66,7 +66,7 @@ pub(super) async fn claimed_job_has_every_field_that_it_was_inserted_with(t: Sub
             timeout: Some(Duration::from_millis(1)),
         },
         terms: Terms {
-            metadata: meshwork_protocol::metadata::Metadata::new([("locale", "d'é")]).ok(),
+            metadata: meshwork_protocol::job::metadata::Metadata::new([("locale", "d'é")]).ok(),
             debounce: None,
             inherits: Default::default(),
             at_most_once: true,

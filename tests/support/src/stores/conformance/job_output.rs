@@ -1,10 +1,10 @@
 //! The output of jobs.
 
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::output::bounds::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::output::polls::PollSchedule;
 use meshwork_protocol::output::polls::{ACTIVE_FOR, POLL_INTERVALS};
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::jobs::output::Appended::{NotOwner, Stored};
 use meshwork_protocol::store::jobs::output::{

@@ -1,8 +1,8 @@
 //! Signals, waits, children and compensations.
 
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
-use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::flows::mailbox::LISTED_MAIL_MAX;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailRecord, ReadMailbox};
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::obstacle::{ExcludedJobs, Obstacle};
+use meshwork_protocol::job::obstacle::{ExcludedJobs, Obstacle};
 use meshwork_protocol::report::{AttemptCounts, LastError, NodeReport};
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::*;
-use meshwork_protocol::survey::JobScope;
+use meshwork_protocol::wire::survey::JobScope;
 use serde_json::json;
 
 use crate::stores::*;

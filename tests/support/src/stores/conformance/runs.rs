@@ -1,6 +1,6 @@
 //! Continuing, rewinding, cancelling and resuming flows.
 
-use meshwork_protocol::encoding::Halted;
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::runs::{

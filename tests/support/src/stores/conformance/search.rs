@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
 use meshwork_protocol::store::flows::runs::Continue;
 use meshwork_protocol::store::inspect::bounds::{

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use meshwork_protocol::fair::ClaimFilter;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, Owner};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::Generation;
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::report::NodeReport;
 use meshwork_protocol::store::flows::runs::{Continue, Rewind};

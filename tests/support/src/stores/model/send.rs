@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::id::{Generation, NodeId, Tenant};
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{Claim, ClaimedJob};
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::peers::Peers;
-use meshwork_protocol::progress::Progress;
-use meshwork_protocol::router::Router;
+use meshwork_protocol::routing::peers::Peers;
+use meshwork_protocol::routing::router::Router;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;

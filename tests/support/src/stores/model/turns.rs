@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::encoding::TimerOrigin;
 use meshwork_protocol::job::{Claim, Due, JobSpec};
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;

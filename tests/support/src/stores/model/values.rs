@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use meshwork_protocol::fair::ClaimFilter;
-use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{JobId, Owner, Tenant};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::store::jobs::defaults::{HandlerDefaults, Inherits};
 use meshwork_protocol::store::*;
@@ -71,7 +71,7 @@ pub(super) fn some_job() -> impl Strategy<Value = NewJob> {
                 _ => None,
             };
             let terms = Terms {
-                metadata: meshwork_protocol::metadata::Metadata::new([("k", "v")])
+                metadata: meshwork_protocol::job::metadata::Metadata::new([("k", "v")])
                     .ok()
                     .filter(|_| n % 3 == 0),
                 at_most_once: n % 5 == 1,

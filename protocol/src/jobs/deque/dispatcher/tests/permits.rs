@@ -3,10 +3,10 @@
 use super::*;
 use crate::bounds::RIVAL_CHECK;
 use crate::job::Permit;
+use crate::job::queue::HandlerQueue;
 use crate::jobs::deque::permits::{RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::jobs::executor::{CompletionBatch, Serial};
 use crate::jobs::host_event::HostEvent;
-use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::Rival;
 
 fn holding(n: u64, permit: Permit) -> ClaimedJob {

@@ -1,0 +1,255 @@
+//! The states that are stored inside other fields, and their encodings.
+//!
+//! | type | stored in |
+//! |---|---|
+//! | [`Halted`] | a failed job's due time |
+//! | [`Suspension`] | a scheduled job's error |
+//! | [`StepBackoff`] | a failed job's error |
+//! | [`FatalMistake`] | a dead job's error |
+//! | [`TimerOrigin`] | a job's origin |
+//! | [`Unreadable`] | the error of an actor's message |
+//! | [`MailKind`] | a mailbox entry's source |
+//!
+//! The encodings and the [`phrases`] are frozen, because existing stores contain them and nodes of
+//! other releases read them. Only the frozen definitions of indexes spell them out again. The
+//! matching SQL predicates are in `sqlite/named.rs` and `postgres/schema/encodings.rs`, under
+//! `actors/src/store`.
+
+pub mod phrases;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::job::state::JobState;
+
+/// A flow that waits for an operator. It is stored as a failed job that is due in the far future.
+#[derive(Clone, Copy, Debug)]
+pub struct Halted;
+
+impl Halted {
+    /// The retry delay that halts a job. It is safe to add to the time of any clock without
+    /// overflow.
+    pub const DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
+
+    /// A failed job counts as halted if its due time is further in the future than this.
+    pub const HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
+    /// Returns `true` if a job in `state` that is due after `due_in` is halted.
+    pub fn matches(state: JobState, due_in: Duration) -> bool {
+        state == JobState::Failed && due_in > Self::HORIZON
+    }
+
+    /// Returns the last due time that is not [distant](Self::is_distant), to bound an index range.
+    pub fn horizon_ms(now_ms: u64) -> u64 {
+        now_ms.saturating_add(Self::HORIZON.as_millis() as u64)
+    }
+
+    /// Returns `true` if a due time is beyond the horizon. Both times are on the monotonic clock.
+    pub fn is_distant(due_ms: u64, now_ms: u64) -> bool {
+        due_ms > Self::horizon_ms(now_ms)
+    }
+}
+
+/// Why a flow is suspended. The flow is stored as a scheduled job whose error gives the reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspension {
+    /// The flow only sleeps.
+    Sleep,
+    /// The first event that the flow waits for is a signal.
+    Signal,
+    /// The first event that the flow waits for is the completion of a step's children.
+    Children,
+}
+
+impl Suspension {
+    /// Every kind of suspension.
+    pub const ALL: &[Self] = &[Self::Sleep, Self::Signal, Self::Children];
+
+    const WAITING_FOR: &str = "waiting for ";
+
+    /// Returns the text with which the stored reason begins.
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Self::Sleep => "sleeping in the step `",
+            Self::Signal => "waiting for the signal `",
+            Self::Children => "waiting for the children of `",
+        }
+    }
+
+    /// Decodes a job's stored state and error. Returns `None` if the job is not a suspended flow.
+    pub fn of(state: JobState, error: Option<&str>) -> Option<Self> {
+        let error = error.filter(|_| state == JobState::Scheduled)?;
+        Self::ALL.iter().copied().find(|it| error.starts_with(it.prefix()))
+    }
+
+    /// Returns `error` if it is the reason for a suspension.
+    pub fn reason(state: JobState, error: Option<&str>) -> Option<&str> {
+        Self::of(state, error).and(error)
+    }
+
+    /// Returns the signals or children that a stored `reason` names, as in ``signal `paid` ``.
+    pub fn event(reason: &str) -> Option<&str> {
+        Self::of(JobState::Scheduled, Some(reason))?;
+        reason.strip_prefix(Self::WAITING_FOR)?.strip_prefix("the ")
+    }
+
+    /// Returns the reason to store for a flow that sleeps in `step`.
+    pub fn sleeping_in(step: &str) -> String {
+        format!("{}{step}`", Self::Sleep.prefix())
+    }
+
+    /// Returns the reason to store for a flow that waits for `events`. That text must begin with a
+    /// [description](MailKind::describe) of a signal or of children.
+    pub fn waiting_for(events: &str) -> String {
+        format!("{}{events}", Self::WAITING_FOR)
+    }
+}
+
+/// A flow that waits for the next try of a step. It is stored as a failed job whose attempt did not
+/// count.
+#[derive(Clone, Copy, Debug)]
+pub struct StepBackoff;
+
+impl StepBackoff {
+    const BEFORE_NAME: &str = "the step `";
+    const AFTER_NAME: &str = "` failed (attempt ";
+
+    /// Returns the error to store after this try of `step`.
+    pub fn error(step: &str, attempt: u32, max_attempts: u32, cause: &str) -> String {
+        format!(
+            "{}{step}{}{attempt} of {max_attempts}): {cause}",
+            Self::BEFORE_NAME,
+            Self::AFTER_NAME
+        )
+    }
+
+    /// Returns `true` if `error` describes a failed try of a step. Pass only the error of an
+    /// attempt that did not count.
+    pub fn matches(error: &str) -> bool {
+        error.starts_with(Self::BEFORE_NAME) && error.contains(Self::AFTER_NAME)
+    }
+}
+
+/// A job that died of a panic or of undecodable arguments, and not of an error that it returned.
+#[derive(Clone, Copy, Debug)]
+pub struct FatalMistake;
+
+impl FatalMistake {
+    /// Returns the error to store for a handler that has panicked.
+    pub fn panic(message: &str) -> String {
+        format!("handler {}{message}", phrases::PANICKED)
+    }
+
+    /// Returns `true` if a dead job's `error` describes a mistake.
+    pub fn matches(error: &str) -> bool {
+        error.starts_with(&Self::panic("")) || error.starts_with(phrases::ARGUMENTS_UNDECODABLE)
+    }
+}
+
+/// Marks the jobs of an actor's timer. It is stored as the job's origin, in place of a node's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimerOrigin {
+    /// The [timer](crate::store::actors::turns::requests) itself.
+    Timer,
+    /// The message that a timer produces when it fires.
+    Fired,
+}
+
+impl TimerOrigin {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Timer => "(timer)",
+            Self::Fired => "(fired)",
+        }
+    }
+
+    /// Returns the placeholder node name to store as a job's origin.
+    pub fn node(self) -> NodeId {
+        NodeId::new(self.as_str()).expect("visible text")
+    }
+
+    /// Returns `true` if a job's `origin` is this marker.
+    pub fn matches(self, origin: &NodeId) -> bool {
+        origin.as_str() == self.as_str()
+    }
+}
+
+/// An actor whose state no node can read. This condition is stored as a phrase in the error of the
+/// actor's first message.
+#[derive(Clone, Copy, Debug)]
+pub struct Unreadable;
+
+impl Unreadable {
+    /// The phrase that the error contains.
+    pub const PHRASE: &str = "cannot be read, so its messages wait for a node that can";
+
+    /// Returns the error to store for a message to the actor at `address`.
+    pub fn error(address: &str, cause: &str) -> String {
+        format!("the state of `{address}` {}: {cause}", Self::PHRASE)
+    }
+
+    /// Returns `true` if `error` means that a message is waiting for a node that can read the
+    /// actor's state.
+    pub fn matches(error: &str) -> bool {
+        error.contains(Self::PHRASE)
+    }
+}
+
+/// The kind of a mailbox entry. It is stored as the first word of the entry's source, before the
+/// name of a signal or step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MailKind {
+    /// A signal.
+    Signal,
+    /// A child that a step has started.
+    Child,
+    /// The compensation of a step.
+    Compensation,
+    /// A descendant whose parent was deleted, or whose step was discarded by a rewind.
+    Adopted,
+}
+
+impl MailKind {
+    const ALL: [Self; 4] = [Self::Signal, Self::Child, Self::Compensation, Self::Adopted];
+
+    /// Returns the first word of a source of this kind.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Signal => "signal",
+            Self::Child => "children",
+            Self::Compensation => "undo",
+            Self::Adopted => "adopted",
+        }
+    }
+
+    /// Returns the stored source for the signal or step called `name`.
+    pub fn encode(self, name: &str) -> String {
+        [self.word(), " ", name].concat()
+    }
+
+    /// Splits a stored source into its kind and its name. The name is empty if the source has none.
+    pub fn decode(source: &str) -> Option<(Self, &str)> {
+        let (word, name) = source.split_once(' ').unwrap_or((source, ""));
+        Some((Self::ALL.into_iter().find(|it| it.word() == word)?, name))
+    }
+
+    /// Returns `true` if a step's `result` shows that the step waited for mail and received an
+    /// entry of this kind.
+    pub fn answered(self, result: &str) -> bool {
+        let source = result.strip_prefix(r#"{"source":""#);
+        source.and_then(|it| it.strip_prefix(self.word())).is_some_and(|it| it.starts_with(' '))
+    }
+
+    /// Describes the source called `name` for people, as in ``the signal `paid` ``.
+    pub fn describe(self, name: &str) -> String {
+        let event = |wait: Suspension| &wait.prefix()[Suspension::WAITING_FOR.len()..];
+        let (start, name) = match self {
+            Self::Signal => (event(Suspension::Signal), name),
+            Self::Child | Self::Adopted => (event(Suspension::Children), name),
+            Self::Compensation => ("the compensation of `", name.trim_start_matches("undo ")),
+        };
+        format!("{start}{name}`")
+    }
+}

@@ -1,0 +1,4 @@
+//! Chooses the node for a job.
+
+pub mod peers;
+pub mod router;

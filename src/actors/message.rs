@@ -1,0 +1,53 @@
+//! Runs one message on the state of its actor.
+
+use std::cell::RefCell;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::durable::turn_runner::TURN_DATA;
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
+use meshwork_actors::request::enqueue::Job;
+use meshwork_protocol::durable::TurnData;
+use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+
+use super::actor::{DurableContext, Handles};
+use super::codec::{erase, recover};
+use crate::handlers::context::{JobContext, arguments, checked_end_of};
+use crate::handlers::options::JobOptions;
+
+pub(crate) struct MessageRunner<A, M>(
+    pub(crate) JobOptions,
+    pub(crate) PhantomData<fn() -> (A, M)>,
+);
+
+impl<A: Handles<M>, M: Job> HandlerRunner for MessageRunner<A, M> {
+    fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        Box::pin(async { handle::<A, M>(attempt).await.unwrap_or_else(|end| end) })
+    }
+
+    fn timeout(&self, job: &JobSpec) -> Option<Duration> {
+        self.0.limit(job)
+    }
+
+    fn retry_policy(&self) -> RetryPolicy {
+        self.0.retry_policy()
+    }
+
+    fn backoff(&self, attempt: u32) -> Option<Duration> {
+        self.0.own_backoff(attempt)
+    }
+}
+
+async fn handle<A: Handles<M>, M: Job>(attempt: Attempt) -> Result<AttemptEnd, AttemptEnd> {
+    let (message, data) = (arguments::<M>(&attempt)?, TURN_DATA.with(RefCell::take));
+    let mut actor = recover::<A>(data.state).expect("the host runs it with its actor");
+    let mut cx = DurableContext::new(JobContext(attempt), data.timers, data.jobs);
+    let returned = actor.handle(message, &mut cx).await;
+    let end = checked_end_of::<M>(cx.job(), returned);
+    let DurableContext { timers, jobs, signals, is_deleted, .. } = cx;
+    TURN_DATA.with(|it| {
+        it.replace(TurnData { state: Some(erase(actor)), timers, jobs, signals, is_deleted })
+    });
+    Ok(end)
+}

@@ -1,0 +1,159 @@
+//! Blocking job handlers, which run on a thread pool so that they cannot stall async handlers.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::jobs::attempt::timed;
+use meshwork_actors::jobs::attempt_log::{self, AttemptLog};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
+use meshwork_actors::request::enqueue::Job;
+use meshwork_actors::runtime::fair::BlockingPool;
+use meshwork_actors::runtime::work::WORK;
+use meshwork_protocol::fair::TenantOptionsMap;
+use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use tokio::sync::oneshot;
+
+use super::context::{DataType, JobContext, arguments, checked_end_of};
+use super::error::JobError;
+use super::not_started::not_started;
+use super::options::JobOptions;
+use super::signature::{Arguments, Function};
+use super::steps::state::verdict;
+
+/// A synchronous function that runs jobs of one type on a pool thread, which it may block.
+///
+/// This trait is implemented for every function that takes the job, then up to five arguments that
+/// implement [`FromAttempt`](super::FromAttempt), and returns `Result<J::Output, JobError>`. Register
+/// the function with [`MeshBuilder::job_blocking`](crate::MeshBuilder::job_blocking).
+pub trait BlockingHandler<J: Job, Args>: Clone + Send + Sync + 'static {
+    /// Returns the shared data types that the handler's arguments require. See
+    /// [`FromAttempt::needs`](super::FromAttempt::needs).
+    fn needs() -> Vec<DataType>;
+
+    /// Extracts the handler's arguments from `cx` and runs one attempt of `job`.
+    ///
+    /// # Errors
+    /// Returns the handler's error, or the error of an argument that could not be extracted.
+    fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError>;
+}
+
+impl<J, Args, F> BlockingHandler<J, Args> for F
+where
+    F: Function<J, Args, Returned = Result<J::Output, JobError>> + Clone + Send + Sync + 'static,
+    J: Job,
+    Args: Arguments,
+{
+    fn needs() -> Vec<DataType> {
+        Args::needs()
+    }
+
+    fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError> {
+        let returned = self.apply(job, Args::extract(cx)?);
+        verdict(cx).map_or(returned, Err)
+    }
+}
+
+/// A node's thread pool for blocking handlers, and the tenants' weights in it.
+#[derive(Clone)]
+pub(crate) struct Threads {
+    pub(crate) pool: BlockingPool,
+    pub(crate) tenants: Arc<TenantOptionsMap>,
+}
+
+pub(crate) struct BlockingRunner<J, Args, H> {
+    handler: H,
+    options: JobOptions,
+    threads: Threads,
+    types: PhantomData<fn() -> (J, Args)>,
+}
+
+impl<J: Job, Args, H: BlockingHandler<J, Args>> BlockingRunner<J, Args, H> {
+    pub(crate) fn new(handler: H, options: JobOptions, threads: Threads) -> Self {
+        Self { handler, options, threads, types: PhantomData }
+    }
+}
+
+/// Awaits a blocking handler. `begun` fires when a thread starts the handler, and only then does
+/// the timeout start. If the handler never starts, `run` returns the reason.
+async fn run_in_thread(
+    begun: oneshot::Receiver<()>,
+    at_most_once: bool,
+    limit: Option<Duration>,
+    run: impl Future<Output = Result<AttemptEnd, String>>,
+) -> AttemptEnd {
+    if begun.await.is_err() {
+        return not_started(at_most_once, run.await.err().unwrap_or_default());
+    }
+    timed(limit, run).await
+}
+
+impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
+    for BlockingRunner<J, Args, H>
+{
+    fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        let (handler, tenant) = (self.handler.clone(), attempt.job.spec.tenant.clone());
+        let weight = self.threads.tenants.of(&tenant).share();
+        let limit = self.options.limit(&attempt.job.spec);
+        let at_most_once = attempt.job.spec.terms.at_most_once;
+        let (begins, begun) = oneshot::channel();
+        let log = AttemptLog::current();
+        let run = self.threads.pool.run(tenant, weight, move || {
+            // Ignore the error, because the attempt may have been dropped in the meantime.
+            let _ = begins.send(());
+            attempt_log::CURRENT.sync_scope(log, || {
+                let cx = JobContext(attempt);
+                let call =
+                    |job: J| WORK.sync_scope(Some(cx.0.job.clone()), || handler.call(job, &cx));
+                arguments::<J>(&cx.0)
+                    .map_or_else(|end| end, |job| checked_end_of::<J>(&cx, call(job)))
+            })
+        });
+        Box::pin(run_in_thread(begun, at_most_once, limit, run))
+    }
+
+    fn timeout(&self, _: &JobSpec) -> Option<Duration> {
+        None
+    }
+
+    fn retry_policy(&self) -> RetryPolicy {
+        self.options.retry_policy()
+    }
+
+    fn backoff(&self, attempt: u32) -> Option<Duration> {
+        self.options.own_backoff(attempt)
+    }
+
+    fn version(&self) -> u32 {
+        self.options.version
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[test_macros::actix]
+    async fn blocking_job_loses_no_attempt_if_no_thread_is_available() {
+        let end = |at_most_once| {
+            let (begins, begun) = oneshot::channel();
+            // The pool drops queued functions like this if it cannot start a thread.
+            drop(begins);
+            run_in_thread(begun, at_most_once, None, ready(Err("no thread".into())))
+        };
+        let (text, pause) = ("no thread".to_owned(), Duration::from_secs(1));
+        assert_eq!(end(false).await, AttemptEnd::NotStarted { error: text.clone(), delay: pause });
+        assert_eq!(end(true).await, AttemptEnd::Retry { error: text, after: None });
+    }
+
+    #[test_macros::actix]
+    async fn panic_in_started_handler_ends_the_attempt_as_panicked() {
+        let (begins, begun) = oneshot::channel();
+        begins.send(()).unwrap();
+        let end = run_in_thread(begun, false, None, ready(Err("unlucky".into()))).await;
+        assert_eq!(end, AttemptEnd::Panicked("unlucky".into()));
+    }
+}

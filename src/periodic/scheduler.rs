@@ -1,0 +1,146 @@
+//! The task that drives a node's [`Scheduler`]. All scheduling rules are in that state machine.
+
+use std::sync::Arc;
+
+use actix_rt::time::{Instant, sleep};
+use arc_swap::ArcSwap;
+use meshwork_actors::membership::member_table::MemberTable;
+use meshwork_actors::runtime::task::spawn;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::machine::Machine;
+use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::schedule::Scheduler;
+use meshwork_protocol::schedule::messages::{Effect, Input, ScheduleCall, Warning};
+use meshwork_protocol::store::{Leases, StoreError};
+use meshwork_protocol::time;
+use tokio::sync::{mpsc, oneshot};
+
+use super::declaration::ScheduleDeclaration;
+use super::program::{NodeProgram, shown, warn_unusable};
+
+/// The capacity of the request queue. Further callers wait for space.
+const REQUESTS_MAX: usize = 64;
+
+/// The parts of its node that the scheduler uses.
+pub(crate) struct SchedulerContext {
+    pub(crate) store: StoreHandle,
+    pub(crate) me: NodeId,
+    pub(crate) members: Arc<ArcSwap<MemberTable>>,
+    pub(crate) ring: Arc<ArcSwap<HashRing>>,
+    pub(crate) registered: HandlerSet,
+}
+
+struct SweepRequest {
+    /// Replaces the declarations that came from the settings.
+    settings: Option<Vec<ScheduleDeclaration>>,
+    swept: oneshot::Sender<()>,
+}
+
+/// The handle to a node's scheduler.
+pub(crate) struct SchedulerHandle(mpsc::Sender<SweepRequest>);
+
+impl SchedulerHandle {
+    /// Starts the scheduler, which runs until `stop` completes.
+    pub(crate) fn spawn(
+        node: SchedulerContext,
+        declarations: Vec<ScheduleDeclaration>,
+        stop: impl Future + 'static,
+    ) -> Self {
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        let declared = declarations.iter().map(|it| it.definition.clone()).collect();
+        let functions =
+            declarations.into_iter().filter_map(|it| Some((it.definition.key(), it.make?)));
+        let program =
+            NodeProgram { functions: functions.collect(), registered: node.registered.clone() };
+        let scheduler = Scheduler::new(node.me.clone(), program, declared, fastrand::u64(..));
+        spawn(async move {
+            tokio::select! {
+                biased;
+                _ = stop => {}
+                () = run(scheduler, &node, requests) => {}
+            }
+        });
+        Self(sender)
+    }
+
+    /// Requests a sweep, in which the scheduler rereads and advances the schedules. Waits until a
+    /// sweep that started after this call has ended, whether or not it succeeded.
+    pub(crate) async fn sweep(&self, settings: Option<Vec<ScheduleDeclaration>>) {
+        let (swept, done) = oneshot::channel();
+        if self.0.send(SweepRequest { settings, swept }).await.is_ok() {
+            let _ = done.await;
+        }
+    }
+}
+
+async fn run(
+    mut scheduler: Scheduler<NodeProgram>,
+    SchedulerContext { store, members, ring, .. }: &SchedulerContext,
+    mut requests: mpsc::Receiver<SweepRequest>,
+) {
+    let started = Instant::now();
+    let now = || time::Instant::ZERO + started.elapsed();
+    let mut waiting: Vec<SweepRequest> = Vec::new();
+    loop {
+        for settings in waiting.iter_mut().filter_map(|request| request.settings.take()) {
+            let definitions = settings.into_iter().map(|it| it.definition).collect();
+            scheduler.handle(now(), Input::Reload(definitions));
+        }
+        let present = members.load().present().map(|member| member.id.clone()).collect();
+        scheduler.handle(now(), Input::Members(present, ring.load_full()));
+        scheduler.handle(now(), Input::Sweep);
+        while let Some(effect) = scheduler.poll_effect() {
+            let response = match effect {
+                Effect::Store(ScheduleCall::Read(read)) => Input::Read(store.call(read).await),
+                Effect::Store(ScheduleCall::Leases) => Input::Leases(store.call(Leases).await),
+                Effect::Store(ScheduleCall::Swap(swap)) => Input::Swapped(store.call(swap).await),
+                Effect::Warn(warning) => {
+                    log(warning);
+                    continue;
+                }
+            };
+            if let Input::Read(Err(error)) | Input::Leases(Err(error)) | Input::Swapped(Err(error)) =
+                &response
+                && matches!(error, StoreError::Stopped | StoreError::Gone(_))
+            {
+                return;
+            }
+            scheduler.handle(now(), response);
+        }
+        for request in waiting.drain(..) {
+            let _ = request.swept.send(());
+        }
+        let wake = scheduler.poll_timeout().expect("every request of the sweep has its response");
+        tokio::select! {
+            () = sleep(wake.saturating_since(now())) => {}
+            1.. = requests.recv_many(&mut waiting, REQUESTS_MAX) => {}
+        }
+    }
+}
+
+fn log(warning: Warning) {
+    match warning {
+        Warning::Unreadable { key } => warn_unusable(&key, "its record is unreadable"),
+        Warning::Skipped { name, first_ms, last_ms, catch_up } => tracing::warn!(
+            name,
+            first = %shown(first_ms),
+            last = %shown(last_ms),
+            %catch_up,
+            runbook = "docs/RUNBOOK.md#periodic-job-missed",
+            "a schedule missed ticks, and its catch-up policy skips them",
+        ),
+        Warning::Rewound { name, last_ms } => tracing::warn!(
+            name,
+            last = %shown(last_ms),
+            runbook = "docs/RUNBOOK.md#schedule-clock",
+            "the store's clock was set back by hours; the schedule continues from the new time",
+        ),
+        Warning::Failed(error) => tracing::warn!(
+            %error,
+            runbook = "docs/RUNBOOK.md#store-fails",
+            "failed to read or advance schedules; will retry",
+        ),
+    }
+}
