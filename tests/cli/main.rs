@@ -9,6 +9,8 @@ mod failure_log;
 mod hints;
 mod import;
 mod jobs;
+#[cfg(target_os = "linux")]
+mod metrics;
 mod node;
 mod passes;
 mod reference;

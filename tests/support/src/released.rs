@@ -1,9 +1,8 @@
-//! Checks the current build against the stores and listings in `tests/released`.
+//! Checks the current build against the stores in `tests/released/stores`.
 //!
-//! `tests/released/README.md` describes those files. The checks live in this crate because the SQLite
+//! The README there describes those files. The checks live in this crate because the SQLite
 //! tests and the PostgreSQL tests are in different packages.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
@@ -16,58 +15,9 @@ use crate::program::meshwork;
 use crate::wait::until;
 use crate::workspace;
 
-/// Statements about an interface, one line each, such as `meshwork jobs --json`.
-pub type Facts = BTreeSet<String>;
-
-/// The environment variable that names the release whose listings `tests/released/freeze` is
-/// writing.
-const FREEZE: &str = "MESHWORK_FREEZE";
 /// The maximum time between the acceptance of a released store's jobs and the recording of that
 /// store's listing.
 const LISTED_WITHIN_MS: u64 = 60_000;
-
-/// Asserts that `current` contains every line of the file `listing` of every release.
-///
-/// # Panics
-///
-/// Panics if a release has no such listing, or if facts are missing. The message lists the missing
-/// facts.
-pub fn assert_nothing_removed(listing: &str, current: &Facts) {
-    assert_none_missing(listing, current, |_| false);
-}
-
-/// Works like [`assert_nothing_removed`], but also accepts a fact for which `still_holds` returns true.
-///
-/// # Panics
-///
-/// Panics if a release has no such listing, or if facts are missing. The message lists the missing
-/// facts.
-pub fn assert_none_missing(listing: &str, current: &Facts, still_holds: impl Fn(&str) -> bool) {
-    let released = workspace().join("tests/released");
-    if let Some(release) = std::env::var_os(FREEZE) {
-        let path = released.join(release).join(listing);
-        // An existing listing is frozen: it is checked below, and never rewritten.
-        if !path.exists() {
-            let lines: Vec<_> = current.iter().map(|fact| format!("{fact}\n")).collect();
-            fs::write(path, lines.concat()).expect("the folder of the new release is writable");
-        }
-    }
-    let entries = fs::read_dir(&released).expect("tests/released exists");
-    let releases: Vec<_> = entries
-        .map(|entry| entry.expect("tests/released is readable").path())
-        .filter(|path| path.is_dir() && !path.ends_with("stores"))
-        .collect();
-    assert!(!releases.is_empty(), "{} contains no release", released.display());
-    let mut missing = Vec::new();
-    for path in releases.iter().map(|release| release.join(listing)) {
-        let name = path.display();
-        let frozen = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert!(!frozen.is_empty(), "{name} is empty");
-        let gone = frozen.lines().filter(|fact| !current.contains(*fact) && !still_holds(fact));
-        missing.extend(gone.map(|fact| format!("{name}: {fact}")));
-    }
-    assert!(missing.is_empty(), "released, but missing from this build:\n{}", missing.join("\n"));
-}
 
 /// A private working and runtime directory for `meshwork` commands.
 pub struct Sandbox(TempDir);
