@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::sync::LazyLock;
 
 use quote::ToTokens;
 use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type};
@@ -215,11 +214,9 @@ fn listing() -> String {
     api.iter().map(|(name, about)| format!("{name}\n{about}\n")).collect()
 }
 
-static LISTING: LazyLock<String> = LazyLock::new(listing);
-
 #[test]
 fn public_api_matches_golden_file() {
-    let (text, path) = (&*LISTING, workspace().join(GOLDEN));
+    let (text, path) = (&listing(), workspace().join(GOLDEN));
     if std::env::var_os("MESHWORK_BLESS").is_some() {
         std::fs::write(&path, text).unwrap();
     }
@@ -240,14 +237,11 @@ fn public_api_matches_golden_file() {
 }
 
 #[test]
-fn crate_root_has_few_exports_and_hides_only_released_names() {
+fn crate_root_has_few_exports_and_hides_none() {
     let syntax = syn::parse_file(include_str!("../../src/lib.rs")).unwrap();
     let root = &SourceFile { path: "src/lib.rs".into(), module: Vec::new(), syntax };
     let documented = exports_where(root, |attributes| !is_hidden(attributes)).len();
     assert!(documented <= 55, "the root documents {documented} names; move some to their topics");
-    let released = include_str!("../released/68ddb6a3/public_api.txt");
-    for (name, _) in exports_where(root, is_hidden) {
-        let path = format!("meshwork::{name}");
-        assert!(released.lines().any(|it| it == path), "{path} is new, and needs no alias");
-    }
+    let hidden: Vec<_> = exports_where(root, is_hidden).into_iter().map(|(name, _)| name).collect();
+    assert!(hidden.is_empty(), "the root hides {hidden:?}; export each from its topic");
 }

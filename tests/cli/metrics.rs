@@ -22,7 +22,7 @@ fn request(sandbox: &Sandbox, request: &Value) -> Value {
 /// succeeds and one that fails. Returns both nodes, and the HTTP address and token of `a`.
 fn start_mesh(sandbox: &Sandbox) -> (Process, Process, String, String) {
     fs::write(sandbox.path("node.toml"), "protocol_period = \"100ms\"\nslots = 2\n").unwrap();
-    let _passes = PassHost::open(sandbox.path("passes"), None).unwrap();
+    let _passes = PassHost::open(&sandbox.path("passes"), None).unwrap();
     let mut command = sandbox.command(&[
         "node",
         "--id=a",

@@ -3,6 +3,7 @@
 //! The README there describes those files. The checks live in this crate because the SQLite
 //! tests and the PostgreSQL tests are in different packages.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
