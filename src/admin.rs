@@ -10,9 +10,6 @@
 //! A [`Client`](crate::Client) has the same methods. [`JobStatus`] is the status that searches and the
 //! dashboard use, and [`JobState`] is the coarser state in the store.
 //!
-//! [`JobFilter`], [`JobPage`], [`JobSummary`] and [`ListPlace`] serve only
-//! [`Mesh::jobs`](crate::Mesh::jobs). Prefer a search, which has more filters.
-//!
 //! # Examples
 //!
 //! ```
@@ -36,7 +33,6 @@ pub use meshwork_protocol::store::inspect::status::{JobStatus, UnknownStatus};
 pub use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 pub use meshwork_protocol::store::nodes::recovery::Charges;
 pub use meshwork_protocol::store::{
-    AttemptError, Counts, JobDetails, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
-    QueueStatus, UnservedHandler,
+    AttemptError, Counts, JobDetails, JobRow, JobSummary, QueueStatus, UnservedHandler,
 };
 pub use meshwork_protocol::wire::survey::JobScope;

@@ -258,9 +258,7 @@ pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, S
 pub use periodic::cron::Schedule;
 pub use stores::store::Store;
 
-// The types that the deprecated `Mesh::job` returns, and the internals that the binary uses.
-#[doc(hidden)]
-pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
+// The internals that the binary uses.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use node::commands;

@@ -40,7 +40,6 @@ pub mod overview;
 pub mod passes;
 pub mod redaction;
 pub mod relay;
-pub mod released;
 pub mod report;
 pub mod routing;
 pub mod schedule;

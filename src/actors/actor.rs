@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::signal::SendSignal;
 use meshwork_protocol::durable::{TimerEntry, Timers, address, message_of_timer};
 use meshwork_protocol::flow::bounds::STEP_NAME_BYTES_MAX;
@@ -233,12 +234,12 @@ impl<A: DurableActor> DurableContext<A> {
     /// # impl Job for MailReceipt { const NAME: &'static str = "mail-receipt"; type Output = (); }
     /// # async fn example(cx: &mut DurableContext<Account>) -> Result<(), JobError> {
     /// cx.send(Account::message("grace", &Deposit(500)))?; // to another actor
-    /// cx.send(Enqueue::new(&MailReceipt(500)))?; // an ordinary job
+    /// cx.send(MailReceipt(500))?; // an ordinary job
     /// # Ok(()) }
     /// ```
-    pub fn send<J: Job>(&mut self, job: Enqueue<J>) -> Result<(), JobError> {
+    pub fn send<J: Job>(&mut self, job: impl IntoEnqueue<J>) -> Result<(), JobError> {
         let own = &self.job.0.job.spec;
-        let request = job.sent_by(&own.tenant).descend_from(&own.terms);
+        let request = job.into_enqueue().sent_by(&own.tenant).descend_from(&own.terms);
         let refuse =
             |problem: &str| JobError::permanent(format!("cannot send `{}`: {problem}", J::NAME));
         let job = self.job.place(request.into_untyped()).map_err(|error| refuse(&error))?;

@@ -70,7 +70,7 @@ pub enum StateError {
 
 /// Returns `true` if `job` is addressed to an actor.
 pub(crate) fn is_message(job: &UntypedEnqueue) -> bool {
-    job.pinned && job.key.is_some() && job.key == job.terms.serial && job.checked_debounce().is_ok()
+    job.pinned && job.key.is_some() && job.key == job.serial && job.checked_debounce().is_ok()
 }
 
 /// Refuses to await a job from inside an actor, because that job may be waiting for the actor.

@@ -2,6 +2,7 @@
 
 use meshwork_actors::request::batch::{Batch, Tickets};
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::json::{read_jobs, write_spec};
 use meshwork_protocol::store::NewJob;
 
@@ -36,7 +37,7 @@ impl JobContext {
     /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = (); }
     ///
     /// async fn album(Album(files): Album, cx: JobContext) -> Result<(), JobError> {
-    ///     let resize = |file: &String| cx.child(file, Enqueue::new(&Resize(file.clone())));
+    ///     let resize = |file: &String| cx.child(file, Resize(file.clone()));
     ///     cx.enqueue_batch(files.iter().map(resize).collect()).await?;
     ///     Ok(())
     /// }
@@ -73,19 +74,19 @@ impl JobContext {
     /// # impl Job for Receipt { const NAME: &'static str = "receipt"; type Output = (); }
     ///
     /// let cx = testing::context().tenant("acme").build();
-    /// let child = cx.child("receipt", Enqueue::new(&Receipt)).into_untyped()?;
+    /// let child = cx.child("receipt", Receipt).into_untyped()?;
     /// assert_eq!((child.id, child.tenant.as_str()), (cx.id().child("receipt"), "acme"));
     /// # Ok::<(), EnqueueError>(())
     /// ```
     #[must_use = "the child is not enqueued yet"]
-    pub fn child<J: Job>(&self, name: impl AsRef<str>, job: Enqueue<J>) -> Enqueue<J> {
+    pub fn child<J: Job>(&self, name: impl AsRef<str>, job: impl IntoEnqueue<J>) -> Enqueue<J> {
         // Derive the id from `fresh_run`, which a rewind does not change. A rewind repeats the code
         // outside steps, and that code must not enqueue its jobs again.
         let parent = match self.fresh_run() {
             1 => self.id(),
             run => self.id().child(&format!("\nrun {run}")),
         };
-        job.into_child(parent.child(name.as_ref()), self.tenant())
+        job.into_enqueue().into_child(parent.child(name.as_ref()), self.tenant())
     }
 
     /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.
@@ -99,21 +100,9 @@ impl JobContext {
     pub async fn enqueue_detached<J: Job>(
         &self,
         name: impl AsRef<str>,
-        job: Enqueue<J>,
+        job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue(self.child(name, job)).await
-    }
-
-    /// Does the same as [`enqueue_detached`](Self::enqueue_detached).
-    #[deprecated(
-        note = "use `enqueue_detached`, or `start_child` to cancel the job with its parent"
-    )]
-    pub async fn enqueue_child<J: Job>(
-        &self,
-        name: impl AsRef<str>,
-        job: Enqueue<J>,
-    ) -> Result<Ticket<J>, EnqueueError> {
-        self.enqueue_detached(name, job).await
     }
 
     /// Rejects a follow-up job that has the flow's own unique key, because it would be dropped as a
@@ -124,7 +113,7 @@ impl JobContext {
     ) -> Result<(), EnqueueError> {
         let own = &self.0.job.spec;
         let has_own_key = |job: &UntypedEnqueue| {
-            (&job.handler, &job.tenant, &job.terms.unique)
+            (&job.handler, &job.tenant, &job.unique)
                 == (&own.handler, &own.tenant, &own.terms.unique)
         };
         match self.0.steps.get() {

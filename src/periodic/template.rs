@@ -29,15 +29,15 @@ impl Template {
     }
 
     pub(crate) fn of(mut job: UntypedEnqueue) -> Result<Self, String> {
-        if !job.terms.prerequisites().is_empty() {
+        if !job.after.is_empty() {
             return Err("a job that repeats cannot wait for other jobs; remove `after`".into());
         }
-        if matches!(job.terms.expires, Some(Due::At { .. })) {
+        if matches!(job.expires, Some(Due::At { .. })) {
             return Err("a job that repeats cannot expire at a fixed time; use `expires_in`".into());
         }
         // Clear the fields that vary. Equal jobs must serialize to equal JSON, so that a node
         // recognizes its own declaration in the store.
-        (job.id, job.due, job.terms.trace) = (JobId::from_parts(0, [0; 10]), Due::AtOnce, None);
+        (job.id, job.due, job.trace) = (JobId::from_parts(0, [0; 10]), Due::AtOnce, None);
         let json = write_job(&job).map_err(|error| error.to_string())?;
         if json.len() > STORED_JOB_BYTES_MAX {
             return Err(format!(

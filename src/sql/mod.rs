@@ -1,7 +1,7 @@
 //! Enqueues jobs in the application's own database transaction, with any driver.
 //!
 //! A job that is enqueued this way exists only if the transaction commits. [`SqliteStatement`] and
-//! [`PostgresStatement`] turn an [`Enqueue`](crate::Enqueue) or a [`Batch`](crate::Batch) into one
+//! [`PostgresStatement`] turn one [job](crate::jobs::IntoEnqueue) or a [`Batch`](crate::Batch) into one
 //! SQL statement with one text parameter, which your driver executes. They need no running node and
 //! no Cargo feature. With the `sqlx` feature, `sqlx::enqueue` also executes the statement.
 //!

@@ -20,7 +20,7 @@ pub enum Error {
     Unsupported(&'static str),
 }
 
-/// Enqueues an [`Enqueue`](crate::Enqueue) or a [`Batch`](crate::Batch) in one statement, and returns
+/// Enqueues one [job](crate::jobs::IntoEnqueue) or a [`Batch`](crate::Batch) in one statement, and returns
 /// its [`Ticket`](crate::Ticket) or [`Tickets`](crate::Tickets).
 ///
 /// `executor` is a transaction, connection or pool on the database that the nodes use. In a
@@ -36,19 +36,18 @@ pub enum Error {
 /// ```ignore
 /// let mut tx = pool.begin().await?;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
-/// let ticket = meshwork::sql::sqlx::enqueue(&mut *tx, Enqueue::new(&Ship { order: 7 })).await?;
+/// let ticket = meshwork::sql::sqlx::enqueue(&mut *tx, Ship { order: 7 }).await?;
 /// tx.commit().await?;
 /// ```
-pub async fn enqueue<'c, DB, J>(
+pub async fn enqueue<'c, DB, T>(
     executor: impl Executor<'c, Database = DB>,
-    jobs: J,
-) -> Result<J::Tickets, Error>
+    jobs: impl Jobs<T>,
+) -> Result<T, Error>
 where
     DB: Database,
     DB::Arguments: IntoArguments<DB>,
     String: Type<DB> + for<'a> Encode<'a, DB> + for<'a> Decode<'a, DB>,
     usize: ColumnIndex<DB::Row>,
-    J: Jobs,
 {
     enqueue_in_schema(executor, "meshwork", jobs).await
 }
@@ -59,17 +58,16 @@ where
 /// # Errors
 ///
 /// Returns an [`Error`] if a job is invalid or the statement fails.
-pub async fn enqueue_in_schema<'c, DB, J>(
+pub async fn enqueue_in_schema<'c, DB, T>(
     executor: impl Executor<'c, Database = DB>,
     schema: &str,
-    jobs: J,
-) -> Result<J::Tickets, Error>
+    jobs: impl Jobs<T>,
+) -> Result<T, Error>
 where
     DB: Database,
     DB::Arguments: IntoArguments<DB>,
     String: Type<DB> + for<'a> Encode<'a, DB> + for<'a> Decode<'a, DB>,
     usize: ColumnIndex<DB::Row>,
-    J: Jobs,
 {
     crate::jobs::effects::may_send().map_err(EnqueueError::Store)?;
     // Match the driver by name, so that this crate need not enable any of sqlx's drivers.

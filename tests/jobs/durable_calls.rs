@@ -518,9 +518,9 @@ async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler(
         let a = shop.builder("a").job(flow).actor::<Till, Audit>().start().await.unwrap();
         a.call(Till::message("k", &Audit)).await.unwrap();
         a.enqueue(Enqueue::new(&Export { calls: false })).await.unwrap();
-        let filter =
-            meshwork::admin::JobFilter { handler: "pay".parse().ok(), ..Default::default() };
-        let list = async || a.jobs(filter.clone(), None, 9).await.unwrap().jobs;
+        let mut query = meshwork::admin::JobQuery::default();
+        query.handler = "pay".parse().ok();
+        let list = async || a.search(&query, None, 9).await.unwrap().jobs;
         eventually("all are stored", async || list().await.len() == 4).await;
         for job in list().await {
             let is_own = job.key.as_deref() == Some("till/own");

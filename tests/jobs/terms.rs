@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use meshwork::MeshBuilder;
-use meshwork::admin::{JobFilter, JobState};
+use meshwork::admin::{JobQuery, JobStatus};
 use meshwork::prelude::*;
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
@@ -161,9 +161,10 @@ async fn dead_jobs_are_listed_with_errors_and_can_be_retried() {
         let failed = Outcome::Failed { error: "no paper".into(), attempts: 1 };
         assert_eq!(mesh.outcome(ticket).await, Ok(failed));
     }
-    let dead = JobFilter { states: vec![JobState::Dead], ..JobFilter::default() };
-    let first = mesh.jobs(dead.clone(), None, 2).await.unwrap();
-    let second = mesh.jobs(dead, first.next, 2).await.unwrap();
+    let mut dead = JobQuery::default();
+    dead.statuses = vec![JobStatus::Dead];
+    let first = mesh.search(&dead, None, 2).await.unwrap();
+    let second = mesh.search(&dead, first.next, 2).await.unwrap();
     let listed: Vec<_> = first.jobs.iter().chain(&second.jobs).map(|job| job.id).collect();
     let ids: Vec<_> = tickets.iter().rev().map(Ticket::id).collect();
     assert_eq!(listed, ids, "the last that was accepted first");

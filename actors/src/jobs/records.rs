@@ -24,11 +24,11 @@ pub(crate) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<O
     let begin = |job: &mut UntypedEnqueue| {
         let span = traces::begin(
             "enqueue",
-            job.terms.trace.as_ref(),
+            job.trace.as_ref(),
             Duration::ZERO,
             &[("job", &job.id), ("handler", &job.handler), ("tenant", &job.tenant), ("node", node)],
         )?;
-        job.terms.trace = span.context().or(job.terms.trace.take());
+        job.trace = span.context().or(job.trace.take());
         Some(span)
     };
     requests.iter_mut().map_while(begin).collect()

@@ -8,6 +8,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::trace::TraceContext;
 
 use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
+use super::into_enqueue::IntoEnqueue;
 
 /// A group of jobs that are enqueued atomically: either all are stored, or none is.
 ///
@@ -26,9 +27,9 @@ use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueu
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Publish;
 /// # impl Job for Publish { const NAME: &'static str = "publish"; type Output = (); }
-/// let mut batch: Batch = (1..=3).map(|image| Enqueue::new(&Resize(image))).collect();
+/// let mut batch: Batch = (1..=3).map(Resize).collect();
 /// // Runs once all three images have finished.
-/// let publish = batch.then(Enqueue::new(&Publish));
+/// let publish = batch.then(Publish);
 /// ```
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "Result<Tickets, EnqueueError>")]
@@ -65,7 +66,7 @@ impl Batch {
     ///
     /// If the job is invalid, the error is reported when the batch is sent.
     #[must_use]
-    pub fn with<J: Job>(mut self, job: Enqueue<J>) -> Self {
+    pub fn with<J: Job>(mut self, job: impl IntoEnqueue<J>) -> Self {
         self.push(job);
         self
     }
@@ -73,8 +74,8 @@ impl Batch {
     /// Adds a job and returns its position in the batch.
     ///
     /// If the job is invalid, the error is reported when the batch is sent.
-    pub fn push<J: Job>(&mut self, job: Enqueue<J>) -> Place<J> {
-        let job = job.into_untyped();
+    pub fn push<J: Job>(&mut self, job: impl IntoEnqueue<J>) -> Place<J> {
+        let job = job.into_enqueue().into_untyped();
         let place = Place {
             index: self.jobs.as_ref().map_or(0, Vec::len),
             id: job.as_ref().ok().map(|job| job.id),
@@ -100,10 +101,10 @@ impl Batch {
     /// The callback does not wait for jobs that are added later. Call `then` again to add a second
     /// callback, which waits for all earlier jobs including the first callback.
     #[doc(alias = "callback")]
-    pub fn then<J: Job>(&mut self, callback: Enqueue<J>) -> Place<J> {
+    pub fn then<J: Job>(&mut self, callback: impl IntoEnqueue<J>) -> Place<J> {
         let jobs: Vec<JobId> =
             self.jobs.iter().flatten().map(|job: &UntypedEnqueue| job.id).collect();
-        self.push(callback.after_end_of(jobs))
+        self.push(callback.into_enqueue().after_end_of(jobs))
     }
 
     /// Adds a job whose type is known only at run time.
@@ -120,7 +121,7 @@ impl Batch {
     #[must_use]
     pub fn within(mut self, trace: &TraceContext) -> Self {
         for job in self.jobs.iter_mut().flatten() {
-            job.terms.trace.get_or_insert_with(|| trace.clone());
+            job.trace.get_or_insert_with(|| trace.clone());
         }
         self
     }
@@ -155,6 +156,12 @@ impl Default for Batch {
 impl<J: Job> FromIterator<Enqueue<J>> for Batch {
     fn from_iter<I: IntoIterator<Item = Enqueue<J>>>(jobs: I) -> Self {
         Self { jobs: jobs.into_iter().map(Enqueue::into_untyped).collect() }
+    }
+}
+
+impl<J: Job> FromIterator<J> for Batch {
+    fn from_iter<I: IntoIterator<Item = J>>(jobs: I) -> Self {
+        jobs.into_iter().map(|job| Enqueue::new(&job)).collect()
     }
 }
 
@@ -221,8 +228,8 @@ mod tests {
 
     #[test]
     fn position_in_a_batch_retrieves_the_typed_ticket_of_its_job() {
-        let mut batch = Batch::new().with(Enqueue::new(&Add(1, 2)));
-        let greet = batch.push(Enqueue::new(&Greet("Ada".into())));
+        let mut batch = Batch::new().with(Add(1, 2));
+        let greet = batch.push(&Greet("Ada".into()));
         let add = batch.push(Enqueue::new(&Add(3, 4)));
         let jobs = batch.into_jobs().unwrap();
         assert_eq!(

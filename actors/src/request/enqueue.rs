@@ -13,8 +13,7 @@ use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
-use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
-use meshwork_protocol::released::{JobSpec, Terms};
+use meshwork_protocol::job::{Debounce, Due, JobSpec, Overrides, Prerequisite, RetryPolicy, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
 use meshwork_protocol::store::jobs::defaults::Inherits;
@@ -28,7 +27,7 @@ use crate::runtime::traces;
 
 /// A type of job: its arguments, the name of its handler, and the handler's output.
 ///
-/// With the feature `derive`, write `#[derive(Job)]` and `#[job(name = "send_email")]` on the type.
+/// Write `#[derive(Job)]` and `#[job(name = "send_email")]` on the type.
 ///
 /// Arguments and results are stored as JSON, so that operators and programs in other languages can
 /// read them.
@@ -166,13 +165,20 @@ pub struct UntypedEnqueue {
     pub overrides: Overrides,
     /// Whether other nodes are prevented from stealing the job.
     pub pinned: bool,
-    /// The job's other options, such as its queue, unique key, expiry and prerequisites.
-    pub terms: Terms,
-    /// Whether the queue was chosen explicitly. If `true`, a job that has no queue in `terms` goes
-    /// to the default queue.
-    ///
-    /// If `false`, a job that has no queue in `terms` gets its handler's queue.
-    pub names_queue: bool,
+    /// The job's queue. `None` uses the queue of the handler.
+    pub queue: Option<QueueName>,
+    /// Whether the handler starts at most once. See [`Enqueue::at_most_once`].
+    pub at_most_once: bool,
+    /// The deduplication key, at most 256 bytes. See [`Enqueue::unique`].
+    pub unique: Option<Arc<str>>,
+    /// The serial key, at most 256 bytes. See [`Enqueue::serial`].
+    pub serial: Option<Arc<str>>,
+    /// The deadline for starting the job. See [`Enqueue::expires_in`].
+    pub expires: Option<Due>,
+    /// The jobs that must finish before this job starts. See [`Enqueue::after`].
+    pub after: Vec<Prerequisite>,
+    /// The distributed trace that the job's attempts belong to.
+    pub trace: Option<TraceContext>,
     /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
     pub limit: Option<Arc<str>>,
     /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
@@ -239,8 +245,7 @@ impl<J: Job> Enqueue<J> {
         self.change(|request| {
             let named = QueueName::new(queue)
                 .map_err(|error| EnqueueError::BadName { what: "queue", error })?;
-            request.terms.queue = (queue != QueueName::DEFAULT).then_some(named);
-            request.names_queue = true;
+            request.queue = Some(named);
             Ok(())
         })
     }
@@ -277,7 +282,7 @@ impl<J: Job> Enqueue<J> {
     /// only about to start.
     #[must_use]
     pub fn at_most_once(self) -> Self {
-        self.set(|request| request.terms.at_most_once = true)
+        self.set(|request| request.at_most_once = true)
     }
 
     /// Sets a deduplication key, at most 256 bytes.
@@ -293,7 +298,7 @@ impl<J: Job> Enqueue<J> {
     pub fn unique(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         self.change(|request| {
-            request.terms.unique = Some(checked("unique", key)?);
+            request.unique = Some(checked("unique", key)?);
             Ok(())
         })
     }
@@ -309,7 +314,7 @@ impl<J: Job> Enqueue<J> {
     pub fn serial(self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         self.change(|request| {
-            request.terms.serial = Some(checked("serial", key)?);
+            request.serial = Some(checked("serial", key)?);
             Ok(())
         })
     }
@@ -408,11 +413,7 @@ impl<J: Job> Enqueue<J> {
     }
 
     fn wait_for(self, jobs: impl IntoIterator<Item = Prerequisite>) -> Self {
-        self.change(|request| {
-            let before = request.terms.prerequisites().iter().copied();
-            request.terms.after = Some(before.chain(jobs).collect());
-            Ok(())
-        })
+        self.set(|request| request.after.extend(jobs))
     }
 
     /// Makes the job expire if it has not started within `delay` after it was accepted.
@@ -423,7 +424,7 @@ impl<J: Job> Enqueue<J> {
     #[doc(alias = "ttl")]
     #[must_use]
     pub fn expires_in(self, delay: Duration) -> Self {
-        self.set(|request| request.terms.expires = Some(after(delay)))
+        self.set(|request| request.expires = Some(after(delay)))
     }
 
     /// Makes the job expire if it has not started by the wall-clock time `time`, on the store's
@@ -432,7 +433,7 @@ impl<J: Job> Enqueue<J> {
     /// See [`expires_in`](Self::expires_in) for what expiry means.
     #[must_use]
     pub fn expires_at(self, time: SystemTime) -> Self {
-        self.set(|request| request.terms.expires = Some(at(time)))
+        self.set(|request| request.expires = Some(at(time)))
     }
 
     /// Attaches the job to a distributed trace, given by its [W3C Trace
@@ -444,7 +445,7 @@ impl<J: Job> Enqueue<J> {
     #[must_use]
     pub fn trace_context(self, traceparent: impl AsRef<str>, tracestate: impl AsRef<str>) -> Self {
         self.set(|request| {
-            request.terms.trace = TraceContext::new(traceparent.as_ref(), tracestate.as_ref());
+            request.trace = TraceContext::new(traceparent.as_ref(), tracestate.as_ref());
         })
     }
 
@@ -452,7 +453,7 @@ impl<J: Job> Enqueue<J> {
     #[must_use]
     pub fn within(self, trace: &TraceContext) -> Self {
         self.change(|request| {
-            request.terms.trace.get_or_insert_with(|| trace.clone());
+            request.trace.get_or_insert_with(|| trace.clone());
             Ok(())
         })
     }
@@ -551,7 +552,7 @@ impl<J: Job> Enqueue<J> {
     /// enqueues it.
     #[doc(hidden)]
     #[must_use]
-    pub fn descend_from(self, parent: &job::Terms) -> Self {
+    pub fn descend_from(self, parent: &Terms) -> Self {
         self.change(|request| request.descend_from(parent))
     }
 
@@ -571,7 +572,7 @@ impl<J: Job> Enqueue<J> {
     /// enqueue the same job.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
-        self.has_explicit_id || self.request().is_some_and(|it| it.terms.unique.is_some())
+        self.has_explicit_id || self.request().is_some_and(|it| it.unique.is_some())
     }
 
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
@@ -683,8 +684,13 @@ impl UntypedEnqueue {
             max_attempts: None,
             overrides: Overrides::default(),
             pinned: false,
-            terms: Terms { trace: traces::current(), ..Terms::default() },
-            names_queue: false,
+            queue: None,
+            at_most_once: false,
+            unique: None,
+            serial: None,
+            expires: None,
+            after: Vec::new(),
+            trace: traces::current(),
             limit: None,
             debounce: None,
             debounce_for: None,
@@ -702,18 +708,25 @@ impl UntypedEnqueue {
         origin: &NodeId,
         now_ms: u64,
         attempts: &BTreeMap<HandlerName, u32>,
-    ) -> job::JobSpec {
+    ) -> JobSpec {
         // Invalid options were rejected when the request was sent.
         let debounce = self.checked_debounce().unwrap_or_default();
         let due = debounce.as_ref().map_or(self.due, Debounce::due);
-        let terms = job::Terms {
+        let terms = Terms {
+            at_most_once: self.at_most_once,
+            unique: self.unique,
+            expires: self.expires,
+            serial: self.serial,
             limit: self.limit,
             debounce,
+            queue: self.queue.filter(|queue| queue.as_str() != QueueName::DEFAULT),
+            inherits: Inherits::default(),
+            trace: self.trace,
             metadata: self.metadata,
-            ..self.terms.into()
+            after: (!self.after.is_empty()).then(|| self.after.into()),
         };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
-        job::JobSpec {
+        JobSpec {
             id: self.id,
             handler: self.handler,
             arguments: self.arguments,
@@ -734,10 +747,9 @@ impl UntypedEnqueue {
     /// marked to inherit its handler's default. A node that has the handler fills in those
     /// defaults, or else the store does. Every producer uses this conversion.
     #[doc(hidden)]
-    pub fn into_detached_job(self, origin: &NodeId, now_ms: u64) -> job::JobSpec {
+    pub fn into_detached_job(self, origin: &NodeId, now_ms: u64) -> JobSpec {
         let inherits = self.inherits();
         let mut job = self.into_job(origin, now_ms, &BTreeMap::new());
-        job.terms.queue.take_if(|queue| queue.as_str() == QueueName::DEFAULT);
         job.terms.inherits = inherits;
         job
     }
@@ -746,20 +758,9 @@ impl UntypedEnqueue {
     #[doc(hidden)]
     pub fn inherits(&self) -> Inherits {
         Inherits {
-            queue: self.terms.queue.is_none() && !self.names_queue,
-            attempts: self.max_attempts.is_none() && !self.terms.at_most_once,
+            queue: self.queue.is_none(),
+            attempts: self.max_attempts.is_none() && !self.at_most_once,
         }
-    }
-
-    /// Like [`into_job`](Self::into_job), but without the options that [`JobSpec`] has no field for.
-    #[doc(hidden)]
-    pub fn into_spec(
-        self,
-        origin: &NodeId,
-        now_ms: u64,
-        attempts: &BTreeMap<HandlerName, u32>,
-    ) -> JobSpec {
-        self.into_job(origin, now_ms, attempts).into()
     }
 
     /// Validates the debounce options, alone and against the request's other options.
@@ -771,25 +772,22 @@ impl UntypedEnqueue {
     pub fn checked_debounce(&self) -> Result<Option<Debounce>, EnqueueError> {
         let debounce =
             Debounce::new(self.debounce.as_deref(), self.debounce_for, self.debounce_max)?;
-        let terms = &self.terms;
         let (option, reason) = match debounce {
             None => return Ok(None),
-            _ if terms.unique.is_some() => ("a unique key", "that would drop the newer arguments"),
-            _ if terms.serial.is_some() => ("a serial key", "that runs every job of its key"),
+            _ if self.unique.is_some() => ("a unique key", "that would drop the newer arguments"),
+            _ if self.serial.is_some() => ("a serial key", "that runs every job of its key"),
             _ if self.due != Due::AtOnce => {
                 ("a delay or a start time", "the quiet period decides when the job runs")
             }
-            _ if terms.expires.is_some() => ("an expiry", "that could drop the last arguments"),
-            _ if !terms.prerequisites().is_empty() => {
-                ("prerequisites", "a newer job would not wait for them")
-            }
+            _ if self.expires.is_some() => ("an expiry", "that could drop the last arguments"),
+            _ if !self.after.is_empty() => ("prerequisites", "a newer job would not wait for them"),
             _ => return Ok(debounce),
         };
         Err(DebounceError::Conflict { option, reason }.into())
     }
 
-    pub(super) fn descend_from(&mut self, parent: &job::Terms) -> Result<(), EnqueueError> {
-        self.terms.trace = self.terms.trace.take().or_else(|| parent.trace.clone());
+    pub(super) fn descend_from(&mut self, parent: &Terms) -> Result<(), EnqueueError> {
+        self.trace = self.trace.take().or_else(|| parent.trace.clone());
         self.metadata = match (&parent.metadata, self.metadata.take()) {
             (Some(inherited), Some(own)) => {
                 Some(Metadata::new(inherited.iter().chain(own.iter()))?)

@@ -4,7 +4,8 @@ use super::enqueue::{Enqueue, Job};
 
 /// A job of type `J`, a reference to one, or an [`Enqueue`] that adds options to one.
 ///
-/// `enqueue` and `call` accept all three.
+/// Every method that enqueues or calls a job accepts all three. A bare job gets a new id each time
+/// that it is passed. To retry without the risk of a duplicate, pass clones of one [`Enqueue`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a job",
     note = "pass a value that implements `Job`, a reference to one, or an `Enqueue`"

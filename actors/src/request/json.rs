@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meshwork_protocol::id::{HandlerName, NodeId, QueueName};
+use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Overrides, RetryPolicy};
 use meshwork_protocol::jobs::bounds::INSERTS_MAX;
 use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
-use meshwork_protocol::released::Terms;
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};
@@ -135,16 +134,13 @@ impl JobJson {
             max_attempts: it.max_attempts,
             overrides: Overrides { retry, timeout: it.timeout },
             pinned: it.pinned.unwrap_or_default(),
-            names_queue: it.queue.is_some(),
-            terms: Terms {
-                at_most_once: it.at_most_once.unwrap_or_default(),
-                unique: key("unique", it.unique.as_deref())?,
-                expires: it.expires_in.map(enqueue::after).or(it.expires_at.map(enqueue::at)),
-                serial: key("serial", it.serial.as_deref())?,
-                queue: it.queue.filter(|queue| queue.as_str() != QueueName::DEFAULT),
-                trace: it.traceparent.and_then(|parent| TraceContext::new(&parent, &tracestate)),
-                after: it.after.filter(|after| !after.is_empty()).map(Into::into),
-            },
+            at_most_once: it.at_most_once.unwrap_or_default(),
+            unique: key("unique", it.unique.as_deref())?,
+            expires: it.expires_in.map(enqueue::after).or(it.expires_at.map(enqueue::at)),
+            serial: key("serial", it.serial.as_deref())?,
+            queue: it.queue,
+            trace: it.traceparent.and_then(|parent| TraceContext::new(&parent, &tracestate)),
+            after: it.after.unwrap_or_default(),
             limit: it.limit.as_deref().map(checked_limit_key).transpose()?,
             debounce: it.debounce.map(Into::into),
             debounce_for: it.debounce_for,
@@ -239,7 +235,7 @@ fn write(
 ///
 /// Returns an error if there are too many jobs or prerequisites.
 pub fn check_batch(jobs: &[UntypedEnqueue]) -> Result<(), EnqueueError> {
-    let prerequisites = jobs.iter().map(|job| job.terms.prerequisites().len()).sum();
+    let prerequisites = jobs.iter().map(|job| job.after.len()).sum();
     if jobs.len() > INSERTS_MAX {
         Err(EnqueueError::BatchTooLarge(jobs.len()))
     } else if prerequisites > PREREQUISITES_MAX {

@@ -7,49 +7,51 @@ use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::limits::rules::excerpt;
 
 use super::batch::{Batch, Tickets};
-use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket};
+use super::enqueue::{Accepted, EnqueueError, Job, Ticket};
+use super::into_enqueue::IntoEnqueue;
 use super::json::{check_batch, write_job};
 
-/// An [`Enqueue`] or a [`Batch`]. This trait is sealed.
-pub trait Jobs: sealed::Sealed {
-    /// The result of enqueueing: a [`Ticket`] for an `Enqueue`, and [`Tickets`] for a `Batch`.
-    type Tickets;
+/// One [job](IntoEnqueue) or a [`Batch`]. This trait is sealed.
+///
+/// `T` is the result of enqueueing: a [`Ticket`] for one job, and [`Tickets`] for a batch.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is neither a job nor a batch",
+    note = "pass a value that implements `Job`, a reference to one, an `Enqueue` or a `Batch`"
+)]
+pub trait Jobs<T>: sealed::Sealed<T> {}
 
-    #[doc(hidden)]
-    fn into_batch(self) -> Batch;
+impl<J: Job, E: IntoEnqueue<J>> Jobs<Ticket<J>> for E {}
 
-    #[doc(hidden)]
-    fn tickets(accepted: Vec<Accepted>) -> Self::Tickets;
-}
+impl Jobs<Tickets> for Batch {}
 
 mod sealed {
+    use super::{Accepted, Batch, IntoEnqueue, Job, Ticket, Tickets};
+
     #[allow(unreachable_pub, reason = "it seals a public trait")]
-    pub trait Sealed {}
-    impl<J: super::Job> Sealed for super::Enqueue<J> {}
-    impl Sealed for super::Batch {}
-}
+    pub trait Sealed<T> {
+        fn into_batch(self) -> Batch;
 
-impl<J: Job> Jobs for Enqueue<J> {
-    type Tickets = Ticket<J>;
-
-    fn into_batch(self) -> Batch {
-        Batch::new().with(self)
+        fn tickets(accepted: Vec<Accepted>) -> T;
     }
 
-    fn tickets(accepted: Vec<Accepted>) -> Ticket<J> {
-        Ticket::accepted(accepted[0])
-    }
-}
+    impl<J: Job, E: IntoEnqueue<J>> Sealed<Ticket<J>> for E {
+        fn into_batch(self) -> Batch {
+            Batch::new().with(self)
+        }
 
-impl Jobs for Batch {
-    type Tickets = Tickets;
-
-    fn into_batch(self) -> Batch {
-        self
+        fn tickets(accepted: Vec<Accepted>) -> Ticket<J> {
+            Ticket::accepted(accepted[0])
+        }
     }
 
-    fn tickets(accepted: Vec<Accepted>) -> Tickets {
-        Tickets::new(accepted)
+    impl Sealed<Tickets> for Batch {
+        fn into_batch(self) -> Batch {
+            self
+        }
+
+        fn tickets(accepted: Vec<Accepted>) -> Tickets {
+            Tickets::new(accepted)
+        }
     }
 }
 
@@ -62,7 +64,7 @@ struct JobsParameter<T> {
 }
 
 impl<T> JobsParameter<T> {
-    fn new<J: Jobs<Tickets = T>>(jobs: J) -> Result<Self, EnqueueError> {
+    fn new<J: Jobs<T>>(jobs: J) -> Result<Self, EnqueueError> {
         let jobs = jobs.into_batch().into_jobs()?;
         check_batch(&jobs)?;
         let objects = jobs.iter().map(write_job).collect::<Result<Vec<_>, _>>()?.join(",");
@@ -91,14 +93,14 @@ impl<T> JobsParameter<T> {
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
+/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
 /// # use meshwork_actors::request::statement::SqliteStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);
 /// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }
 /// # #[cfg(feature = "sqlite")]
 /// fn ship(tx: &rusqlite::Transaction) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
-///     let statement = SqliteStatement::new(Enqueue::new(&Ship(7)))?;
+///     let statement = SqliteStatement::new(Ship(7))?;
 ///     tx.execute(statement.sql(), [statement.parameter()])?;
 ///     Ok(statement.tickets())
 /// }
@@ -106,12 +108,12 @@ impl<T> JobsParameter<T> {
 pub struct SqliteStatement<T>(JobsParameter<T>);
 
 impl<T> SqliteStatement<T> {
-    /// Creates the statement for an [`Enqueue`] or a [`Batch`].
+    /// Creates the statement for one [job](IntoEnqueue) or a [`Batch`].
     ///
     /// # Errors
     ///
     /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
-    pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
+    pub fn new(jobs: impl Jobs<T>) -> Result<Self, EnqueueError> {
         JobsParameter::new(jobs).map(Self)
     }
 
@@ -125,7 +127,7 @@ impl<T> SqliteStatement<T> {
         &self.0.json
     }
 
-    /// Returns the [`Ticket`] of an `Enqueue`, or the [`Tickets`] of a `Batch`. They are valid once
+    /// Returns the [`Ticket`] of one job, or the [`Tickets`] of a `Batch`. They are valid once
     /// the transaction has committed.
     ///
     /// Unique keys are checked only after the commit, so no ticket is marked as a duplicate. If
@@ -144,14 +146,14 @@ impl<T> SqliteStatement<T> {
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
+/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
 /// # use meshwork_actors::request::statement::PostgresStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);
 /// # impl Job for Ship { const NAME: &'static str = "ship"; type Output = (); }
 /// # #[cfg(feature = "postgres-no-provider")]
 /// async fn ship(tx: &tokio_postgres::Transaction<'_>) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
-///     let statement = PostgresStatement::new(Enqueue::new(&Ship(7)))?;
+///     let statement = PostgresStatement::new(Ship(7))?;
 ///     let row = tx.query_one(&statement.sql(), &[&statement.parameter()]).await?;
 ///     Ok(statement.tickets(row.get("ids"))?)
 /// }
@@ -162,12 +164,12 @@ pub struct PostgresStatement<T> {
 }
 
 impl<T> PostgresStatement<T> {
-    /// Creates the statement for an [`Enqueue`] or a [`Batch`].
+    /// Creates the statement for one [job](IntoEnqueue) or a [`Batch`].
     ///
     /// # Errors
     ///
     /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
-    pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
+    pub fn new(jobs: impl Jobs<T>) -> Result<Self, EnqueueError> {
         Ok(Self { parameter: JobsParameter::new(jobs)?, schema: "meshwork".into() })
     }
 
@@ -192,7 +194,7 @@ impl<T> PostgresStatement<T> {
         &self.parameter.json
     }
 
-    /// Converts the query's result into the [`Ticket`] of an `Enqueue`, or the [`Tickets`] of a
+    /// Converts the query's result into the [`Ticket`] of one job, or the [`Tickets`] of a
     /// `Batch`. They are valid once the transaction has committed.
     ///
     /// If an existing job holds a new job's unique key, the ticket refers to the existing job and

@@ -66,7 +66,7 @@ impl SignalArgs {
         let arguments: &RawValue = serde_json::from_str(arguments)
             .map_err(|e| format!("--start is not JSON: {e}; a string needs double quotes"))?;
         let mut job = UntypedEnqueue::new(handler.as_str(), arguments)?;
-        (job.tenant, job.terms.unique) = (tenant, Some(unique));
+        (job.tenant, job.unique) = (tenant, Some(unique));
         Ok(Some(job))
     }
 

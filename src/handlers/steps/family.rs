@@ -93,7 +93,7 @@ fn step_job_id(
 fn digest(children: &mut dyn Iterator<Item = &UntypedEnqueue>) -> ChildrenDigest {
     let mut digest = ChildrenDigest::default();
     for it in children {
-        let [key, serial] = [&it.key, &it.terms.serial].map(|key| key.as_deref().unwrap_or(""));
+        let [key, serial] = [&it.key, &it.serial].map(|key| key.as_deref().unwrap_or(""));
         digest.push(&[it.handler.as_str(), it.tenant.as_str(), key, serial], &it.arguments);
     }
     digest

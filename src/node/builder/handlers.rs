@@ -5,9 +5,9 @@ use std::sync::Arc;
 #[cfg(feature = "periodic")]
 use std::time::SystemTime;
 
-#[cfg(feature = "periodic")]
-use meshwork_actors::request::enqueue::Enqueue;
 use meshwork_actors::request::enqueue::Job;
+#[cfg(feature = "periodic")]
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 
 use super::MeshBuilder;
 use crate::handlers::asynchronous::{JobHandler, TypedRunner};
@@ -259,13 +259,14 @@ impl MeshBuilder {
     /// Use [`Mesh::schedules`](crate::Mesh::schedules) to list schedules, and [`Mesh::pause_schedule`](crate::Mesh::pause_schedule) to pause one.
     #[doc(alias = "cron")]
     #[cfg(feature = "periodic")]
-    #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
-    pub fn periodic<J: Job>(
+    #[allow(clippy::needless_pass_by_value, reason = "callers build the schedule in the call")]
+    pub fn periodic<J: Job, E: IntoEnqueue<J>>(
         mut self,
         name: impl Into<String>,
         schedule: Schedule,
-        make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
+        make: impl Fn(SystemTime) -> E + Send + 'static,
     ) -> Self {
+        let make = move |tick| make(tick).into_enqueue();
         self.periodic.push(ScheduleDeclaration::in_code(name.into(), &schedule, make));
         self
     }

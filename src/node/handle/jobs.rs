@@ -5,10 +5,8 @@ use meshwork_actors::admin::QueueError;
 use meshwork_actors::jobs::messages::{JobDelivery, ReadQuarantined, ReadUnserved, SubscribeJobs};
 use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::id::{JobId, QueueName};
-use meshwork_protocol::released::JobRecord;
 use meshwork_protocol::store::{
-    BulkAction, Counts, JobDetails, JobFilter, JobPage, JobRow, ListJobs, ListPlace, QueueStatus,
-    StoreError, UnservedHandler,
+    BulkAction, Counts, JobDetails, JobRow, QueueStatus, StoreError, UnservedHandler,
 };
 use meshwork_protocol::wire::survey::JobScope;
 
@@ -64,7 +62,7 @@ impl Mesh {
     /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
     /// attempts again.
     ///
-    /// This also resumes a [halted](crate::admin::JobSummary::is_halted) flow, which keeps its attempt count.
+    /// This also resumes a [halted](crate::admin::FoundJob::halted) flow, which keeps its attempt count.
     ///
     /// The job waits again for its unfinished [prerequisites](crate::Enqueue::after). Jobs that were
     /// cancelled because of it stay cancelled until they are retried too.
@@ -132,57 +130,6 @@ impl Mesh {
     /// Returns [`StoreError`] if the store request fails.
     pub async fn job_details(&self, job: JobId) -> Result<Option<JobDetails>, StoreError> {
         self.admin().details(job, usize::MAX).await
-    }
-
-    /// Returns a job's record. [`JobRecord`] has no fields for the job's limit key, debounce
-    /// options and replacement, so these are omitted.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StoreError`] if the store request fails.
-    #[deprecated(note = "use `job_details`, which returns every option of the job")]
-    pub async fn job(&self, job: JobId) -> Result<Option<JobRecord>, StoreError> {
-        Ok(self.admin().record(job).await?.map(Into::into))
-    }
-
-    /// Lists one page of the jobs that match `filter`, newest first.
-    ///
-    /// A page holds at most `max` jobs, and never more than 1,000. Pass `None` as `before` to get
-    /// the first page, and [`JobPage::next`] to get the following one. A short or empty page is not
-    /// necessarily the last, so continue until `next` is `None`. [`search`](Self::search) also returns
-    /// the options of each job.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StoreError`] if the store request fails.
-    ///
-    /// # Examples
-    ///
-    /// Prefer [`search`](Self::search), which has more filters and which a `Client` has too.
-    ///
-    /// ```
-    /// use meshwork::admin::{JobFilter, JobState};
-    /// use meshwork::{Mesh, StoreError};
-    ///
-    /// /// Requeues all dead jobs and returns their number.
-    /// async fn retry_dead_jobs(mesh: &Mesh) -> Result<usize, StoreError> {
-    ///     let dead = JobFilter { states: vec![JobState::Dead], ..JobFilter::default() };
-    ///     let (mut retried, mut page) = (0, mesh.jobs(dead.clone(), None, 100).await?);
-    ///     loop {
-    ///         let jobs = page.jobs.iter().map(|job| job.id).collect();
-    ///         retried += mesh.retry_all(jobs).await?.len();
-    ///         let Some(next) = page.next else { return Ok(retried) };
-    ///         page = mesh.jobs(dead.clone(), Some(next), 100).await?;
-    ///     }
-    /// }
-    /// ```
-    pub async fn jobs(
-        &self,
-        filter: JobFilter,
-        before: Option<ListPlace>,
-        max: usize,
-    ) -> Result<JobPage, StoreError> {
-        self.admin().list(ListJobs { filter, before, max }).await
     }
 
     /// Counts the jobs of the whole mesh by state.

@@ -1,6 +1,7 @@
 //! The methods of [`Mesh`] that list and change schedules.
 
-use meshwork_actors::request::enqueue::{Enqueue, Job};
+use meshwork_actors::request::enqueue::Job;
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::StoreError;
 
@@ -75,9 +76,13 @@ impl Mesh {
         &self,
         name: impl AsRef<str>,
         schedule: Schedule,
-        job: Enqueue<J>,
+        job: impl IntoEnqueue<J>,
     ) -> Result<bool, ScheduleChangeError> {
-        let job = job.into_untyped().map_err(|error| error.to_string()).and_then(Template::of);
+        let job = job
+            .into_enqueue()
+            .into_untyped()
+            .map_err(|error| error.to_string())
+            .and_then(Template::of);
         let job = job.map_err(ScheduleChangeError::BadJob)?;
         self.applied(ScheduleAdmin(self.store()).add(name.as_ref(), &schedule, job).await).await
     }

@@ -37,8 +37,8 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
     audit::describe(&call.request, format!("handler: {handler}, tenant: {}", job.tenant));
     let is_due = job.due == Due::AtOnce
         && job.debounce.is_none()
-        && job.terms.serial.is_none()
-        && job.terms.after.is_none();
+        && job.serial.is_none()
+        && job.after.is_empty();
     check_prerequisites(node, &job).await?;
     // Check the limit on waiting requests before storing the job, so that a rejected request stores
     // nothing.
@@ -72,7 +72,7 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
 /// Refuses a job that names an unknown prerequisite, as `meshwork enqueue --from` does. The store
 /// would otherwise cancel the job.
 async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), ApiError> {
-    let after: BTreeSet<_> = job.terms.prerequisites().iter().map(|it| it.job).collect();
+    let after: BTreeSet<_> = job.after.iter().map(|it| it.job).collect();
     let look_up = |jobs| node.admin().lookup(jobs);
     for jobs in Vec::from_iter(after).chunks(PREREQUISITES_PAGE_MAX) {
         let known = look_up(jobs.to_vec()).await?;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use meshwork::admin::{JobFilter, JobState};
+use meshwork::admin::{JobQuery, JobState};
 use meshwork::monitoring::AttentionKind;
 use meshwork::periodic::{CatchUp, ScheduleChangeError, ScheduleStatus};
 use meshwork::prelude::*;
@@ -98,7 +98,7 @@ pub async fn catch_up_after_a_restart(t: Subject) {
         assert_eq!(enqueued(&a, name).await, hours, "{name}");
     }
 
-    let jobs = async || a.jobs(JobFilter::default(), None, 99).await.unwrap().jobs.len();
+    let jobs = async || a.search(&JobQuery::default(), None, 99).await.unwrap().jobs.len();
     eventually("the jobs have run and are pruned", async || {
         let prune = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 99 };
         ask(&t.store, prune).await.unwrap();

@@ -327,9 +327,6 @@ impl Site {
             let value = value.as_str().map_or_else(|| value.to_string(), Into::into);
             assert!(for_people.contains(&value), "no {} in {for_people}", option.name);
         }
-        #[expect(deprecated, reason = "the released call must keep working")]
-        let old = json!(mesh.job(id).await.unwrap());
-        assert_eq!((old.get("limit"), &old["serial"]), (None, &shown["serial"]), "{tenant}");
     }
 
     fn compare_view(&self, expected: &Options) {
