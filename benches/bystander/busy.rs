@@ -1,5 +1,4 @@
 //! The handlers of both tenants, and the floods that the busy tenant sends.
-#![allow(deprecated, reason = "the earlier release has only the steps of `JobContext`")]
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,7 +28,6 @@ pub(crate) fn text(bytes: usize) -> String {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Work {
     Plain(String),
-    Steps,
     Output,
 }
 
@@ -38,14 +36,24 @@ impl Job for Work {
     type Output = ();
 }
 
+#[derive(Serialize, Deserialize)]
+struct Steps;
+
+impl Job for Steps {
+    const NAME: &'static str = "steps";
+    type Output = ();
+}
+
+async fn steps(_: Steps, cx: FlowContext) -> Result<(), JobError> {
+    for n in 0..5 {
+        cx.step(n.to_string(), async |_| Ok(text(100_000))).await?;
+    }
+    Ok(())
+}
+
 async fn work(job: Work, cx: JobContext) -> Result<(), JobError> {
     match job {
         Work::Plain(_) => {}
-        Work::Steps => {
-            for n in 0..5 {
-                cx.step(&n.to_string(), async { Ok(text(100_000)) }).await?;
-            }
-        }
         Work::Output => {
             for _ in 0..OUTPUT_ITEMS {
                 cx.emit(&text(200)).await?;
@@ -82,7 +90,7 @@ impl Handles<Edit> for Document {
 }
 
 pub(crate) fn with_handlers(node: MeshBuilder) -> MeshBuilder {
-    node.job(work).actor::<Document, Edit>()
+    node.job(work).job(steps).actor::<Document, Edit>()
 }
 
 /// Sends a flood until the process exits. Each caller awaits its own requests.
@@ -113,7 +121,7 @@ async fn caller(flood: &str, number: usize, node: &Mesh) {
                 (BATCH_LEN, node.enqueue_all(batch).await.is_ok())
             }
             "large" => (1, node.call(job(Work::Plain(text(200_000)))).await.is_ok()),
-            "steps" => (1, node.call(job(Work::Steps)).await.is_ok()),
+            "steps" => (1, node.call(Enqueue::new(&Steps).tenant("busy")).await.is_ok()),
             "output" => (OUTPUT_ITEMS, node.call(job(Work::Output)).await.is_ok()),
             "calls" => (1, node.call(edit(0)).await.is_ok()),
             "states" => (1, node.call(edit(200_000)).await.is_ok()),

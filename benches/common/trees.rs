@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The commit of the newest release, which is the default for `--against`.
-pub const PREVIOUS: &str = "c8962690";
+pub const PREVIOUS: &str = "566e6d00";
 
 /// Builds `benches/FOLDER/NAME.rs` against `commit` and against this tree, and returns the two
 /// programs in that order.

@@ -50,8 +50,7 @@ impl Job for Order {
     type Output = ();
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn order(Order(parcels): Order, cx: JobContext) -> Result<(), JobError> {
+async fn order(Order(parcels): Order, cx: FlowContext) -> Result<(), JobError> {
     if parcels > 0 {
         let children =
             cx.start_children("ship", (0..parcels).map(|_| job().queue("exports"))).await?;

@@ -1,6 +1,5 @@
 //! Workloads in which each caller awaits its result. Each figure is relative to updates of a plain
 //! row in the same run.
-#![allow(deprecated, reason = "the earlier release has only the steps of `JobContext`")]
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -20,9 +19,9 @@ impl Job for Steps {
     type Output = ();
 }
 
-async fn steps(Steps(count): Steps, cx: JobContext) -> Result<(), JobError> {
+async fn steps(Steps(count): Steps, cx: FlowContext) -> Result<(), JobError> {
     for n in 0..count {
-        cx.step(&n.to_string(), async { Ok(n) }).await?;
+        cx.step(n.to_string(), async move |_| Ok(n)).await?;
     }
     Ok(())
 }
@@ -46,12 +45,12 @@ impl Signal for Letter {
     const NAME: &'static str = "letter";
 }
 
-async fn listen(Listen(count): Listen, cx: JobContext) -> Result<Vec<Duration>, JobError> {
+async fn listen(Listen(count): Listen, cx: FlowContext) -> Result<Vec<Duration>, JobError> {
     let mut delays = Vec::new();
     for n in 0..count {
-        let letter = cx.receive::<Letter>(&format!("letter {n}"), Duration::from_mins(1)).await?;
+        let letter = cx.receive::<Letter>(format!("letter {n}"), Duration::from_mins(1)).await?;
         let sent = letter.expect("the signal arrives").sent;
-        delays.push(cx.step(&format!("delay {n}"), async { Ok(sent.elapsed()?) }).await?);
+        delays.push(cx.step(format!("delay {n}"), async move |_| Ok(sent.elapsed()?)).await?);
     }
     Ok(delays)
 }

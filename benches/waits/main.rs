@@ -40,11 +40,10 @@ impl Job for Flow {
     type Output = Duration;
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 fn register(node: MeshBuilder) -> MeshBuilder {
-    node.slots(RUNNING / NODES).job(async |Flow(steps), cx: JobContext| {
+    node.slots(RUNNING / NODES).job(async |Flow(steps), cx: FlowContext| {
         for n in 0..steps.unwrap_or(0) {
-            cx.step(&n.to_string(), async { Ok(n) }).await?;
+            cx.step(n.to_string(), async move |_| Ok(n)).await?;
         }
         if steps.is_none() {
             cx.receive::<NoOp>("wait", Duration::from_secs(86_400)).await?;

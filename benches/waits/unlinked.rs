@@ -31,7 +31,6 @@ static STARTED: LazyLock<Notify> = LazyLock::new(Notify::new);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Task {
     Return,
-    Receive,
     Hold,
     Sleep,
 }
@@ -41,13 +40,17 @@ impl Job for Task {
     type Output = ();
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
+#[derive(Serialize, Deserialize, Job)]
+#[job(name = "wait")]
+struct Wait;
+
+async fn wait(_: Wait, cx: FlowContext) -> Result<(), JobError> {
+    cx.receive::<NoOp>("wait", Duration::from_secs(60)).await.map(drop)
+}
+
 async fn run(task: Task, cx: JobContext) -> Result<(), JobError> {
     match task {
         Task::Return => {}
-        Task::Receive => {
-            cx.receive::<NoOp>("wait", Duration::from_secs(60)).await?;
-        }
         Task::Hold => {
             STARTED.notify_one();
             cx.cancelled().await;
@@ -63,32 +66,33 @@ async fn run(task: Task, cx: JobContext) -> Result<(), JobError> {
 /// methods, but no common trait.
 macro_rules! times {
     ($caller:expr) => {{
-        let (caller, mut medians) = (&$caller, Vec::new());
-        for (task, rounds) in [(Task::Return, 200), (Task::Receive, 30), (Task::Hold, 7)] {
-            let mut times = Vec::new();
-            for _ in 0..rounds {
-                let mut began = Instant::now();
-                let job = caller.enqueue(Enqueue::new(&task)).await?;
-                match task {
-                    Task::Receive => {
-                        sleep(Duration::from_millis(30)).await;
-                        began = Instant::now();
-                        caller.signal(SendSignal::new(&job, &NoOp)).await?;
-                    }
-                    Task::Hold => {
-                        STARTED.notified().await;
-                        sleep(BETWEEN_CANCELLATIONS).await;
-                        began = Instant::now();
-                        caller.cancel(&job).await?;
-                    }
-                    Task::Return | Task::Sleep => {}
-                }
-                let _outcome = caller.outcome(&job).await?;
-                times.push(began.elapsed().as_secs_f64() * 1e3);
-            }
-            medians.push(median(times));
+        let caller = &$caller;
+        let (mut enqueues, mut signals, mut cancellations) = (Vec::new(), Vec::new(), Vec::new());
+        let ms = |began: Instant| began.elapsed().as_secs_f64() * 1e3;
+        for _ in 0..200 {
+            let began = Instant::now();
+            let job = caller.enqueue(Task::Return).await?;
+            let _outcome = caller.outcome(&job).await?;
+            enqueues.push(ms(began));
         }
-        medians
+        for _ in 0..30 {
+            let job = caller.enqueue(Wait).await?;
+            sleep(Duration::from_millis(30)).await;
+            let began = Instant::now();
+            caller.signal(SendSignal::new(&job, &NoOp)).await?;
+            let _outcome = caller.outcome(&job).await?;
+            signals.push(ms(began));
+        }
+        for _ in 0..7 {
+            let job = caller.enqueue(Task::Hold).await?;
+            STARTED.notified().await;
+            sleep(BETWEEN_CANCELLATIONS).await;
+            let began = Instant::now();
+            caller.cancel(&job).await?;
+            let _outcome = caller.outcome(&job).await?;
+            cancellations.push(ms(began));
+        }
+        Vec::from([enqueues, signals, cancellations].map(median))
     }};
 }
 
@@ -127,7 +131,7 @@ async fn measure(server: &Server, is_linked: bool) -> Result<Measured> {
     let start = async |nodes: &[Mesh], slots: usize| {
         let seed = nodes.first().filter(|_| is_linked).map(|it| it.gossip_addr().to_string());
         builder(&format!("node-{}", nodes.len()), &url)
-            .job(run)
+            .job(run).job(wait)
             .slots(slots)
             .seeds(seed)
             .start()

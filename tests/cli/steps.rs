@@ -1,5 +1,4 @@
 //! Tests that `meshwork jobs ID` and the dashboard show a job's steps.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
 use std::time::Duration;
 
@@ -17,8 +16,8 @@ impl Job for Order {
     type Output = ();
 }
 
-async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
-    cx.step("charge", async { Ok(json!({"cents": 7})) }).await?;
+async fn order(_: Order, cx: FlowContext) -> Result<(), JobError> {
+    cx.step("charge", async move |_| Ok(json!({"cents": 7}))).await?;
     cx.sleep("none", Duration::ZERO).await?;
     cx.sleep("wait", Duration::from_secs(84 * 3_600)).await
 }
@@ -59,8 +58,8 @@ async fn command_line_and_dashboard_list_the_steps_of_a_job() {
 async fn following_a_job_prints_its_output_and_exits_according_to_its_outcome() {
     let temp = tempfile::tempdir().expect("a folder");
     let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
-    let node = node.job(async |Order, cx: JobContext| {
-        cx.step("pack", cx.emit("a\nb")).await?;
+    let node = node.job(async |Order, cx: FlowContext| {
+        cx.step("pack", async |step| step.emit("a\nb").await).await?;
         if cx.key().is_some() { Err(JobError::permanent("lost")) } else { Ok(()) }
     });
     let mesh = node.start().await.expect("a node");

@@ -10,7 +10,7 @@ use meshwork::{Chunk, ChunkResult, Limit, MeshBuilder};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::waits::{HOUR, Log, shared_store};
+use crate::fixtures::{HOUR, Log, shared_store};
 
 #[derive(Serialize, Deserialize)]
 struct Word(String);

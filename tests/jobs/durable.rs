@@ -12,7 +12,7 @@ use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::waits::{Flow, HOUR, Paid, shared_store};
+use crate::fixtures::{Flow, HOUR, Paid, shared_store};
 
 /// An actor whose state is a string in format version `V`. Only version 1 can upgrade older states.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -42,7 +42,6 @@ pub(crate) fn edit(key: &str, words: &str) -> Enqueue<Edit> {
     <Text>::message(key, &Edit(words.into()))
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 impl<const V: u32> Handles<Edit> for Text<V> {
     async fn handle(
         &mut self,
@@ -67,7 +66,6 @@ impl<const V: u32> Handles<Edit> for Text<V> {
                 "fail" => return Err(JobError::retry_after(Duration::ZERO, "failed")),
                 "panic" => panic!("panicked"),
                 "enqueue" => _ = cx.job().enqueue(edit("other", "x")).await?,
-                "sleep" => cx.job().sleep("nap", HOUR).await?,
                 "call" => {
                     let mesh = cx.job().data::<Arc<OnceLock<Mesh>>>().unwrap();
                     mesh.get().unwrap().call(edit(cx.key(), "cycle")).await?;
@@ -108,7 +106,6 @@ async fn failed_message_has_no_effects_and_does_not_block_actor() {
         ("fail", "failed"),
         ("panic", "panicked"),
         ("grow", "split the actor"),
-        ("sleep", "steps"),
         ("enqueue", "DurableContext::send"),
         ("escape", "DurableContext::send"),
         ("call", "actor"),
@@ -210,9 +207,8 @@ async fn jobs_sent_by_an_actor_keep_their_explicit_id_and_tenant() {
 }
 
 #[test_macros::actix]
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn actor_signals_reach_only_flows_of_the_same_tenant() {
-    let flow = async |Flow, cx: JobContext| {
+    let flow = async |Flow, cx: FlowContext| {
         Ok(format!("{:?}", cx.receive::<Paid>("paid", 9 * HOUR).await?))
     };
     let test = TestMesh::start(node::<0>("a").job(flow)).await.unwrap();

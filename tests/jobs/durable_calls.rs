@@ -15,7 +15,7 @@ use meshwork_test_support::{is_unlinked, unless_unlinked};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::waits::{HOUR, Log, shared_store};
+use crate::fixtures::{HOUR, Log, shared_store};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Till {
@@ -504,9 +504,8 @@ impl Handles<Audit> for Till {
 }
 
 #[test_macros::actix]
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn jobs_enqueued_by_handlers_inherit_max_attempts_from_the_remote_handler() {
-    async fn flow(_: Export, cx: JobContext) -> Result<(), JobError> {
+    async fn flow(_: Export, cx: FlowContext) -> Result<(), JobError> {
         cx.compensate("undo", to("undo", &Pay::Now)).await?;
         let _children = cx.start_children("child", [to("child", &Pay::Now)]).await?;
         Err(JobError::permanent("undo it"))

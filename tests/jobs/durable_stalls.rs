@@ -9,7 +9,7 @@ use meshwork::{CallError, Client, JobId, MeshBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::waits::{HOUR, shared_store};
+use crate::fixtures::{HOUR, shared_store};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Cart<const FORMAT: u32>(u32);

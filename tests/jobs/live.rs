@@ -19,7 +19,7 @@ use meshwork_test_support::wait::{LIMIT, eventually};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::waits::shared_store;
+use crate::fixtures::shared_store;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Lot(u64);

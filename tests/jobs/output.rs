@@ -1,5 +1,4 @@
 //! Tests writing and reading the output of jobs.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -11,23 +10,28 @@ use futures_util::future::join_all;
 use meshwork::jobs::JobUpdate;
 use meshwork::live::{OutputStream, OutputUpdate};
 use meshwork::prelude::*;
-use meshwork::testing::TestMesh;
-use meshwork::{Client, JobId};
+use meshwork::{Client, JobId, MeshBuilder};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::output::bounds::{ANNOUNCED_REPORTS_MAX, OUTPUT_BYTES_MAX};
+use meshwork_protocol::output::bounds::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::output::polls::ACTIVE_FOR;
 use meshwork_protocol::output::writer::ITEM_BYTES_MAX;
 use meshwork_protocol::store::{Delete, StoreError, StoreResult};
 use meshwork_test_support::wait::{LIMIT, eventually};
 use tokio::sync::Semaphore;
 
-use crate::waits::{Flow, HOUR, Log, node, result, start};
+use crate::fixtures::{Flow, HOUR, Log};
 
-fn log(cx: &JobContext) -> Data<Log> {
-    cx.data().unwrap()
+fn node<F>(
+    log: &Log,
+    handler: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static,
+) -> MeshBuilder
+where
+    F: Future<Output = Result<String, JobError>> + 'static,
+{
+    Mesh::builder("a").data(log.clone()).job(move |Flow, cx: JobContext| handler(cx))
 }
 
 fn word(update: Result<OutputUpdate<usize, String>, OutcomeError>) -> String {
@@ -39,7 +43,7 @@ fn word(update: Result<OutputUpdate<usize, String>, OutcomeError>) -> String {
     }
 }
 
-async fn words(output: OutputStream<usize, String>) -> String {
+pub(crate) async fn words(output: OutputStream<usize, String>) -> String {
     output.map(word).collect::<Vec<_>>().await.join(" ")
 }
 
@@ -81,68 +85,6 @@ fn metered() -> (Store, Log) {
 }
 
 #[test_macros::actix]
-async fn retry_replaces_only_the_output_of_the_failed_step() {
-    async fn flow(cx: JobContext) -> Result<String, JobError> {
-        cx.emit(&0).await?;
-        cx.step("plan", cx.emit(&1)).await?;
-        let draft = async {
-            let (output, attempt) = (cx.emitter(), cx.attempt());
-            actix_rt::spawn(async move { output.emit(&attempt).await }).await.unwrap()?;
-            if attempt == 1 { Err(JobError::retry("cut off")) } else { Ok(()) }
-        };
-        cx.step("draft", draft).await?;
-        cx.sleep("nap", HOUR).await?;
-        cx.emit(&3).await.map(|()| "done".into())
-    }
-
-    let test = TestMesh::start(node("a", &Log::default(), flow)).await.unwrap();
-    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
-    let live = actix_rt::spawn(words(test.mesh().output(&ticket, 0)));
-    for _ in 0..3 {
-        test.drain().await;
-        test.advance(HOUR);
-    }
-    let all = [":0", "plan:1", "draft:1", "draft<2", "draft:2", ":3", "done"];
-    assert_eq!(live.await.unwrap(), all.join(" "));
-    let client = test.client().await;
-    for from in 0..7_u8 {
-        assert_eq!(
-            words(client.output(&ticket, from.into())).await,
-            all[usize::from(from)..].join(" ")
-        );
-    }
-    let second = client.output::<usize, _>(&ticket, 4).next().await;
-    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if it.attempt == 2));
-    let mistyped: Vec<_> = client.output::<bool, _>(&ticket, 5).collect().await;
-    assert!(matches!(
-        mistyped[..],
-        [Err(OutcomeError::ItemNotDecoded(5, _)), Ok(OutputUpdate::Finished(_))]
-    ));
-}
-
-#[test_macros::actix]
-async fn rewind_withdraws_only_the_output_of_discarded_steps() {
-    let (test, ticket, _) = start(async |cx: JobContext| {
-        let nth = log(&cx).add("ran");
-        cx.step("kept", cx.emit(&nth)).await?;
-        if nth == 1 {
-            cx.step("gone", cx.emit(&nth)).await?;
-            cx.emit(&nth).await?;
-            cx.sleep("nap", HOUR).await?;
-        }
-        if nth == 2 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
-    })
-    .await;
-    test.drain().await;
-    test.mesh().rewind(&ticket, "gone").await.unwrap();
-    assert_eq!(result(&test, &ticket).await, "done");
-    assert_eq!(
-        words(test.mesh().output(&ticket, 0)).await,
-        "kept:1 gone:1 :1 gone<1 <2 kept:3 done"
-    );
-}
-
-#[test_macros::actix]
 async fn job_outcome_is_delivered_after_its_last_output_item() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&cx.attempt()).await?;
@@ -160,7 +102,7 @@ async fn job_outcome_is_delivered_after_its_last_output_item() {
         ("panic", 1, ":1 failed"),
         ("timeout", 1, ":1 failed"),
     ] {
-        let mesh = node("a", &Log::default(), flow).store(metered().0).start().await.unwrap();
+        let mesh = node(&Log::default(), flow).store(metered().0).start().await.unwrap();
         let limit = if key == "timeout" { Duration::from_millis(1) } else { HOUR };
         let job = Enqueue::new(&Flow).key(key).max_attempts(attempts).timeout(limit);
         let ticket = mesh.enqueue(job).await.unwrap();
@@ -182,7 +124,7 @@ async fn either_polling_or_notifications_suffice_to_deliver_output() {
     }
 
     let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
-    let mesh = node("a", &log, flow).data(gate.clone()).store(store.clone()).start().await.unwrap();
+    let mesh = node(&log, flow).data(gate.clone()).store(store.clone()).start().await.unwrap();
     let (client, ticket) =
         (Client::connect(store).await.unwrap(), mesh.enqueue(Enqueue::new(&Flow)).await.unwrap());
     let (mut near, mut far) =
@@ -220,7 +162,7 @@ async fn reader_receives_new_output_after_a_pause_even_without_notifications() {
     }
 
     let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(1)));
-    let mesh = node("a", &log, flow).data(gate.clone()).store(store).start().await.unwrap();
+    let mesh = node(&log, flow).data(gate.clone()).store(store).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
     let mut output = mesh.output(&ticket, 0).map(word);
     assert_eq!(output.next().await.unwrap(), ":0");
@@ -254,7 +196,7 @@ async fn last_of_many_rapid_progress_reports_reaches_subscribers() {
         [ANNOUNCED_REPORTS_MAX, ANNOUNCED_REPORTS_MAX + 1, ENDS_AT, 5 * ANNOUNCED_REPORTS_MAX]
     {
         let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
-        let mesh = node("a", &log, flow).data(gate.clone()).store(store).start().await.unwrap();
+        let mesh = node(&log, flow).data(gate.clone()).store(store).start().await.unwrap();
         let key = total.to_string();
         let ticket = mesh.enqueue(Enqueue::new(&Flow).key(key.as_str())).await.unwrap();
         let mut updates = mesh.follow(&ticket);
@@ -291,9 +233,10 @@ async fn readers_of_a_finished_job_fetch_output_page_by_page_and_share_their_rea
 #[test_macros::actix]
 async fn flow_without_output_makes_no_output_requests() {
     let (store, log) = metered();
-    let node = node("a", &log, async |cx: JobContext| {
-        cx.step("only", async { Ok(()) }).await?;
-        Err(JobError::retry_after(Duration::ZERO, "again"))
+    let node = Mesh::builder("a").job(async |Flow, cx: FlowContext| {
+        cx.step("first", async |_| Ok(())).await?;
+        cx.sleep("replay", Duration::from_millis(20)).await?;
+        cx.step("second", async |_| Err(JobError::retry_after(Duration::ZERO, "again"))).await
     });
     let mesh = node.store(store).start().await.unwrap();
     let job = mesh.enqueue(Enqueue::new(&Flow).max_attempts(2)).await.unwrap();
@@ -302,37 +245,14 @@ async fn flow_without_output_makes_no_output_requests() {
 }
 
 #[test_macros::actix]
-async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
-    let (test, ticket, _) = start(async |cx: JobContext| {
-        let item = "x".repeat(ITEM_BYTES_MAX - 2);
-        if log(&cx).add("ran") > 1 {
-            cx.emit(&item).await?;
-            return cx.emit(&item).await.map(|()| "done".into());
-        }
-        for _ in (0..=OUTPUT_BYTES_MAX).step_by(ITEM_BYTES_MAX) {
-            if cx.emit(&item).await.is_err() {
-                break;
-            }
-        }
-        let error = cx.emit(&item).await.unwrap_err();
-        assert!(error.is_permanent() && error.message().contains(&OUTPUT_BYTES_MAX.to_string()));
-        cx.continue_with(&Flow).await
-    })
-    .await;
-    assert_eq!(result(&test, &ticket).await, "done");
-    let first = test.mesh().output::<String, _>(&ticket, 0).next().await;
-    assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
-}
-
-#[test_macros::actix]
 async fn remote_node_receives_job_output_without_polling() {
-    async fn flow(cx: JobContext) -> Result<String, JobError> {
+    async fn flow(_: Flow, cx: FlowContext) -> Result<String, JobError> {
         let number: u32 = cx.key().unwrap().parse().unwrap();
-        cx.step("plan", cx.emit(&number)).await?;
-        drop(cx.data::<Arc<Semaphore>>().unwrap().acquire().await?);
-        let draft = async {
-            cx.emit(&(number + cx.attempt())).await?;
-            if cx.attempt() == 1 {
+        cx.step("plan", async move |step| step.emit(&number).await).await?;
+        let draft = async move |step: StepContext| {
+            drop(step.data::<Arc<Semaphore>>()?.acquire().await?);
+            step.emit(&(number + step.attempt())).await?;
+            if step.attempt() == 1 {
                 Err(JobError::retry_after(Duration::ZERO, "again"))
             } else {
                 Ok(())
@@ -343,7 +263,7 @@ async fn remote_node_receives_job_output_without_polling() {
 
     for is_linked in [true, false] {
         let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
-        let a = node("a", &log, flow).data(gate.clone()).slots(2).bind("127.0.0.1:0");
+        let a = Mesh::builder("a").job(flow).data(gate.clone()).slots(2).bind("127.0.0.1:0");
         let a = a.store(store.clone()).start().await.unwrap();
         let b = Mesh::builder("b").bind("127.0.0.1:0").store(store);
         let b = b.seeds(is_linked.then(|| a.gossip_addr().to_string())).start().await.unwrap();
@@ -406,7 +326,7 @@ async fn output_stream_fails_if_its_job_is_deleted_between_two_store_reads() {
         } else {
             store.output_ends = StoreRecipient::through(pruner);
         }
-        let node = node("a", &Log::default(), async |cx: JobContext| {
+        let node = node(&Log::default(), async |cx: JobContext| {
             cx.emit(&1).await?;
             Err(JobError::permanent("lost"))
         });

@@ -42,6 +42,10 @@ impl Job for Plain {
     type Output = u32;
 }
 
+#[derive(Serialize, Deserialize, Job)]
+#[job(name = "stepped", output = u32)]
+struct Stepped;
+
 #[derive(Serialize, Deserialize)]
 struct Count;
 
@@ -64,12 +68,11 @@ impl Handles<Count> for Counter {
     }
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn act(act: Act, cx: JobContext) -> Result<u32, JobError> {
     Ok(match act {
         Act::BlockInPlace => block_in_place(|| 5),
         Act::SpawnLocal => spawn_local(async { 6 }).await?,
-        Act::Step => cx.step("step", async { Ok(7) }).await?,
+        Act::Step => cx.mesh()?.call(Stepped).await?,
         Act::FailOnce if cx.attempt() == 1 => return Err(JobError::retry("not yet")),
         Act::FailOnce => 8,
         Act::CallActor => cx.mesh()?.call(Counter::message("a", &Count)).await?,
@@ -92,7 +95,8 @@ fn a_test_mesh_agrees_with_a_real_node_under_every_runtime() {
     let node = || {
         let options = JobOptions::new().backoff(Duration::from_millis(20), HOUR);
         let node = Mesh::builder("a").status_socket(None).slots(2).actor::<Counter, Count>();
-        node.job_with(act, options).job(async |_: Plain| Ok(9))
+        let stepped = async |Stepped, cx: FlowContext| cx.step("step", async |_| Ok(7)).await;
+        node.job_with(act, options).job(stepped).job(async |_: Plain| Ok(9))
     };
     let expected = [Some(1), Some(2), None, Some(6), Some(7), Some(8), Some(9)];
     for (kind, runtime) in [
@@ -115,16 +119,19 @@ fn a_test_mesh_agrees_with_a_real_node_under_every_runtime() {
 }
 
 #[tokio::test(start_paused = true)]
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn test_with_a_paused_tokio_clock_skips_sleeps_but_enforces_job_timeouts() {
     for (sleep, succeeded) in [(Some(HOUR), 1), (Some(3 * HOUR), 0), (None, 0)] {
-        let handler = move |_: Plain, cx: JobContext| async move {
-            cx.step("before", async { Ok(0) }).await?;
-            match sleep {
-                Some(sleep) => tokio::time::sleep(sleep).await,
-                None => pending().await,
-            }
-            cx.step("after", async { Ok(0) }).await
+        let handler = move |_: Plain, cx: FlowContext| async move {
+            cx.step("before", async |_| Ok(0)).await?;
+            let work = async move |_| {
+                match sleep {
+                    Some(sleep) => tokio::time::sleep(sleep).await,
+                    None => pending().await,
+                }
+                Ok(())
+            };
+            cx.step("work", work).backoff(HOUR, HOUR).await?;
+            cx.step("after", async |_| Ok(0)).await
         };
         let node = Mesh::builder("a").job_with(handler, JobOptions::new().timeout(2 * HOUR));
         let test = TestMesh::start(node).await.unwrap();

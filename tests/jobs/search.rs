@@ -17,8 +17,7 @@ impl Job for Remind {
     type Output = String;
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn remind(Remind(name): Remind, cx: JobContext) -> Result<String, JobError> {
+async fn remind(Remind(name): Remind, cx: FlowContext) -> Result<String, JobError> {
     cx.sleep("wait", HOUR).await?;
     Ok(name)
 }

@@ -12,7 +12,7 @@ use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::waits::{HOUR, Log, shared_store};
+use crate::fixtures::{HOUR, Log, shared_store};
 
 /// A singleton that logs each lifecycle phase. Tests inject faults by adding lines to the same log.
 struct Feed(SingletonContext);

@@ -157,8 +157,8 @@ async fn load_shedding_rejects_only_the_overloaded_tenant() {
     let mesh = mesh.data(gate.clone()).start().await.unwrap();
     let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
     let signal = |key: &str| {
-        let signal = SendSignal::to_unique::<Slow>(key, &crate::waits::Paid(1));
-        mesh.signal_or_start(signal, job("impatient").unique(key).run_after(crate::waits::HOUR))
+        let signal = SendSignal::to_unique::<Slow>(key, &crate::fixtures::Paid(1));
+        mesh.signal_or_start(signal, job("impatient").unique(key).run_after(crate::fixtures::HOUR))
     };
     let holder = signal("held").await.unwrap();
     let backlog = mesh.enqueue_all((0..300).map(|_| job("impatient"))).await.unwrap();

@@ -178,22 +178,20 @@ impl Signal for Confirmed {
     const NAME: &'static str = "confirmed";
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn checkout(
     Checkout { order, is_trusted }: Checkout,
-    cx: JobContext,
+    cx: FlowContext,
 ) -> Result<(), JobError> {
     if cx.version() >= 1 && !is_trusted {
-        cx.step("screen", call(Action::Screen, order, &cx)).await?;
+        cx.step("screen", async move |step| call(Action::Screen, order, step.job()).await).await?;
     }
     old_checkout(OldCheckout { order }, cx).await
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn old_checkout(OldCheckout { order }: OldCheckout, cx: JobContext) -> Result<(), JobError> {
+async fn old_checkout(OldCheckout { order }: OldCheckout, cx: FlowContext) -> Result<(), JobError> {
     let refund = Enqueue::new(&Refund(order)).limit(format!("refunds/{}", order.number));
     cx.compensate("refund", refund).await?;
-    cx.step("pay", call(Action::Pay, order, &cx)).await?;
+    cx.step("pay", async move |step| call(Action::Pay, order, step.job()).await).await?;
     // If the scenario includes a webhook, use a long timeout. An outage then cannot change the
     // outcome that the audit expects.
     let timeout = if order.fate == OrderScenario::Unconfirmed { MINUTE / 12 } else { 60 * MINUTE };
@@ -202,7 +200,7 @@ async fn old_checkout(OldCheckout { order }: OldCheckout, cx: JobContext) -> Res
     cx.sleep("packing", Duration::from_secs(1)).await?;
     let parcel = cx.start_child("book", Enqueue::new(&Parcel(order)).limit("carrier")).await?;
     cx.outcome("booked", &parcel).await?.into_result().map_err(JobError::permanent)?;
-    cx.step("ship", call(Action::Ship, order, &cx)).await?;
+    cx.step("ship", async move |step| call(Action::Ship, order, step.job()).await).await?;
     let purchase = Account::message(order.customer.to_string(), &AccountEvent::Purchase(order));
     cx.start_detached("account", purchase).await.map(drop)
 }

@@ -22,14 +22,14 @@ use super::enqueue_one;
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Serialize, Deserialize)]
-struct Flow<const DECLARED: bool> {
+struct Flow {
     fails: bool,
     run: u32,
     is_rewound: bool,
 }
 
-impl<const DECLARED: bool> Job for Flow<DECLARED> {
-    const NAME: &'static str = if DECLARED { "declared" } else { "flow" };
+impl Job for Flow {
+    const NAME: &'static str = "flow";
     type Output = ();
 }
 
@@ -72,68 +72,38 @@ pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
     let echo =
         async |jobs: Chunk<Number>| Ok(jobs.iter().map(|(number, _)| Ok(number.0)).collect());
     node.job_with(flow, options.clone())
-        .job_with(declared, options.clone())
         .job_chunked(echo, options.clone())
         .actor_with::<Book, Entry>(options)
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn flow(
-    Flow { fails, run, is_rewound }: Flow<false>,
-    cx: JobContext,
-) -> Result<(), JobError> {
-    let entry = |text: &str| Book::message("all", &Entry(cx.id(), text.into()));
-    if run == 1 {
-        return cx.continue_with(&Flow::<false> { fails, run: 2, is_rewound }).await;
-    }
-    cx.compensate("undo", entry("undone")).await?;
-    // The rewind keeps this step, so a rewound flow repeats the actor call below with the same id.
-    let id = cx.step("id", async { Ok(JobId::new()) }).await?;
-    // The error text differs in each attempt, which reveals a step that reruns instead of
-    // replaying.
-    let declined =
-        cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token().to_string())) });
-    let declined = declined.await.unwrap_err().to_string();
-    let runs = run..=run + u32::from(is_rewound);
-    if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined
-        || !runs.contains(&cx.run())
-    {
-        cx.start_detached("wrong", entry("diverged")).await?;
-    }
-    // On the first try, the id is recent, so the call goes straight to the actor without being
-    // stored first.
-    let call = Book::message("calls", &Entry(cx.id(), String::new())).id(id);
-    cx.step("call", async { Ok(cx.mesh()?.call(call).await?) }).await?;
-    // The first signal races with this timeout. If a signal is lost, the job waits for longer than
-    // the test runs.
-    let mut numbers = Vec::from_iter(cx.receive::<Number>("early", PAUSE).await?);
-    for nth in numbers.len()..2 {
-        numbers.extend(cx.receive(&format!("late {nth}"), Duration::from_secs(3_600)).await?);
-    }
-    let echoes = cx.start_children("echo", numbers.iter().map(Enqueue::new)).await?;
-    let echoes = cx.outcomes("echoed", &echoes).await?.into_iter().map(Outcome::into_result);
-    let echoes: Vec<u32> = echoes.collect::<Result<_, _>>().map_err(JobError::permanent)?;
-    let written = cx.start_child("write", entry(&format!("{echoes:?}"))).await?;
-    cx.outcome("written", &written).await?.into_result().map_err(JobError::permanent)?;
-    if fails { Err(JobError::permanent("planned")) } else { Ok(()) }
-}
-
-/// Has the same effects as [`flow`]. It also retries a step, and drops a wait that races a sleep.
-async fn declared(job: Flow<true>, cx: FlowContext) -> Result<(), JobError> {
+/// Besides its effects, the flow retries a step, and drops a wait that races a sleep.
+async fn flow(job: Flow, cx: FlowContext) -> Result<(), JobError> {
     let entry = |text: &str| Book::message("all", &Entry(cx.id(), text.into()));
     if job.run == 1 {
         return cx.continue_with(&Flow { run: 2, ..job }).await;
     }
     cx.compensate("undo", entry("undone")).await?;
     cx.call("call", Book::message("calls", &Entry(cx.id(), String::new()))).await?;
+    // The rewind keeps this step, so a rewound flow repeats the direct call below with the same id.
+    let (id, run) = cx.step("id", async |step| Ok((JobId::new(), step.job().run()))).await?;
+    // The error text differs in each attempt, which reveals a step that reruns instead of
+    // replaying.
     let card = cx.step::<()>("card", async |step| {
         Err(JobError::retry(step.job().fencing_token().to_string()))
     });
     let declined = card.max_attempts(2).await.unwrap_err().to_string();
     let seen = declined.clone();
-    if cx.step("wallet", async move |_| Ok(seen.clone())).await? != declined {
+    let wallet = cx.step("wallet", async move |step| Ok((seen.clone(), step.job().run())));
+    let (seen, later_run) = wallet.await?;
+    let runs = job.run..=job.run + u32::from(job.is_rewound);
+    if seen != declined || run != job.run || !runs.contains(&later_run) {
         cx.start_detached("wrong", entry("diverged")).await?;
     }
+    // On the first try, the id is recent, so the call goes straight to the actor without being
+    // stored first.
+    let call = Book::message("direct", &Entry(cx.id(), String::new())).id(id);
+    cx.step("direct", async move |step| Ok(step.job().mesh()?.call(call.clone()).await?)).await?;
+    // If a signal is lost, the flow waits for longer than the test runs.
     let hour = Duration::from_secs(3_600);
     let mut numbers = tokio::select! {
         number = cx.receive::<Number>("early", hour) => Vec::from_iter(number?),
@@ -149,31 +119,19 @@ async fn declared(job: Flow<true>, cx: FlowContext) -> Result<(), JobError> {
     if job.fails { Err(JobError::permanent("planned")) } else { Ok(()) }
 }
 
-/// Runs one flow after another, until the faults are over. Every other caller runs declared flows.
+/// Runs one flow after another, until the faults are over.
 pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -> Vec<JobId> {
-    match caller % 2 {
-        0 => enqueue_as::<true>(front, caller, is_over).await,
-        _ => enqueue_as::<false>(front, caller, is_over).await,
-    }
-}
-
-async fn enqueue_as<const DECLARED: bool>(
-    front: &Mesh,
-    caller: usize,
-    is_over: &AtomicBool,
-) -> Vec<JobId> {
     let mut accepted = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         let (id, nth) = (JobId::new(), caller + accepted.len());
         let is_rewound = nth % 3 == 0;
-        let job = Enqueue::new(&Flow::<DECLARED> { fails: nth % 4 == 2, run: 1, is_rewound })
+        let job = Enqueue::new(&Flow { fails: nth % 4 == 2, run: 1, is_rewound })
             .id(id)
             .unique(id.to_string());
         if nth % 5 < 2 {
             // It is safe to ignore the result, because the enqueue and the first signal below
             // repeat this request anyway.
-            let signal =
-                SendSignal::to_unique::<Flow<DECLARED>>(id.to_string(), &Number(1)).id("1");
+            let signal = SendSignal::to_unique::<Flow>(id.to_string(), &Number(1)).id("1");
             let _ = front.signal_or_start(signal, job.clone()).await;
         }
         let signals = async {
@@ -219,11 +177,13 @@ pub(crate) async fn find_wrong(front: &Mesh, rows: &[JobRow]) -> Option<String> 
     let read = async |key| {
         front.actor_state::<Book>(&Tenant::default_tenant(), key).await.unwrap().unwrap_or_default()
     };
-    let (book, calls) = (read("all").await, read("calls").await);
+    let (book, calls) = (read("all").await, [read("calls").await, read("direct").await]);
     for row in rows {
-        let calls = calls.0.iter().filter(|it| it.0 == row.id).count();
-        if calls > 1 || (calls == 0 && row.state == JobState::Succeeded) {
-            return Some(format!("{calls} calls of {row:?}"));
+        for calls in &calls {
+            let calls = calls.0.iter().filter(|it| it.0 == row.id).count();
+            if calls > 1 || (calls == 0 && row.state == JobState::Succeeded) {
+                return Some(format!("{calls} calls of {row:?}"));
+            }
         }
         let entries: Vec<&str> =
             book.0.iter().filter(|it| it.0 == row.id).map(|it| &*it.1).collect();

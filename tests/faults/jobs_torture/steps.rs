@@ -1,9 +1,8 @@
 //! A job with steps, which writes a ledger line each time that it runs a step or gets a step's
 //! result.
 //!
-//! Each step returns the fencing token of the attempt that ran it, so its stored result identifies
-//! that run. On PostgreSQL, two steps also insert a row in their transactions.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
+//! Each step returns a token that identifies its try, so its stored result shows which try
+//! succeeded. On PostgreSQL, two steps also insert a row in their transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -16,7 +15,7 @@ use meshwork::admin::{JobRow, JobState};
 use meshwork::jobs::Recorded;
 use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
-use meshwork::{MeshBuilder, PgTransaction};
+use meshwork::{JobId, MeshBuilder};
 use nix::sys::signal::{Signal, raise};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::NoTls;
@@ -24,6 +23,7 @@ use tokio_postgres::NoTls;
 use super::database::Database;
 
 const STEPS: [&str; 3] = ["plain", "ours", "own"];
+const TRIES: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(10);
 const EFFECT: &str = "INSERT INTO step_effects VALUES ($1)";
 
@@ -56,62 +56,80 @@ struct StepTargets {
 /// Adds the handler. The steps' ledger is beside the ledger of the runs.
 pub(crate) fn register(node: MeshBuilder, database: &str, ledger: &Path) -> MeshBuilder {
     let postgres = database.starts_with("postgres:").then(|| database.into());
-    let options = JobOptions::new().max_attempts(1_000).backoff(PAUSE, 20 * PAUSE);
-    // The timeout ends an attempt whose own database connection has stalled.
+    let options = JobOptions::new().max_attempts(TRIES).backoff(PAUSE, 20 * PAUSE);
+    // The timeout ends a try whose own database connection has stalled.
     node.data(StepTargets { ledger: ledger.with_extension("steps"), postgres })
         .job_with(staged, options.timeout(Duration::from_secs(10)))
 }
 
-async fn staged(job: Staged, cx: JobContext, targets: Data<StepTargets>) -> Result<(), JobError> {
-    let (id, token) = (cx.id(), cx.fencing_token());
-    let note = |what: &str, step: &str, token: u64| {
-        let mut ledger = OpenOptions::new().append(true).create(true).open(&targets.ledger)?;
-        ledger.write_all(format!("{id} {step} {token} {what}\n").as_bytes())
-    };
-    let reach = async |point: &str| {
-        let is_first = || File::create_new(targets.ledger.with_extension(id.to_string())).is_ok();
-        if job.kills_at.as_deref() == Some(point) && is_first() {
+/// One step of one job.
+#[derive(Clone)]
+struct Stage {
+    job: Staged,
+    id: JobId,
+    step: &'static str,
+    targets: Data<StepTargets>,
+}
+
+impl Stage {
+    fn note(&self, what: &str, token: u64) -> std::io::Result<()> {
+        let mut ledger = OpenOptions::new().append(true).create(true).open(&self.targets.ledger)?;
+        ledger.write_all(format!("{} {} {token} {what}\n", self.id, self.step).as_bytes())
+    }
+
+    async fn reach(&self, point: &str) {
+        let is_first =
+            || File::create_new(self.targets.ledger.with_extension(self.id.to_string())).is_ok();
+        if self.job.kills_at.as_deref() == Some(point) && is_first() {
             raise(Signal::SIGKILL).expect("a process can signal itself");
         }
         actix_rt::time::sleep(PAUSE).await;
-    };
+    }
+
+    fn effect(&self, cx: &StepContext) -> String {
+        format!("{} {} {}", self.id, self.step, token_of(cx))
+    }
+
+    async fn work(&self, cx: &StepContext) -> Result<u64, JobError> {
+        let token = token_of(cx);
+        self.note("ran", token)?;
+        cx.emit(&token).await?;
+        self.reach(&format!("in {}", self.step)).await;
+        cx.emit(&token).await?;
+        Ok(token)
+    }
+}
+
+/// Returns a number that rises with each try of a step, across the attempts of its job.
+fn token_of(cx: &StepContext) -> u64 {
+    cx.job().fencing_token() * u64::from(TRIES + 1) + u64::from(cx.attempt())
+}
+
+async fn staged(job: Staged, cx: FlowContext, targets: Data<StepTargets>) -> Result<(), JobError> {
     for step in STEPS {
-        let effect = format!("{id} {step} {token}");
-        let work = async || {
-            note("ran", step, token)?;
-            cx.emit(&token).await?;
-            reach(&format!("in {step}")).await;
-            cx.emit(&token).await?;
-            Ok::<_, JobError>(token)
+        let stage = Stage { job: job.clone(), id: cx.id(), step, targets: targets.clone() };
+        let it = stage.clone();
+        let result = match (step, targets.postgres.clone()) {
+            ("ours", Some(_)) => cx.step_in_transaction(step, async move |cx, tx| {
+                tx.execute(EFFECT, &[&it.effect(&cx)]).await?;
+                it.work(&cx).await
+            }),
+            ("own", Some(url)) => cx.step_in_own_transaction(step, async move |cx, recorder| {
+                let (mut client, connection) = tokio_postgres::connect(&url, NoTls).await?;
+                actix_rt::spawn(connection);
+                let tx = client.transaction().await?;
+                tx.execute(EFFECT, &[&it.effect(&cx)]).await?;
+                let statement = recorder.statement(&it.work(&cx).await?)?;
+                tx.execute(&statement.sql(), &[&statement.parameter()]).await?;
+                it.reach("before the commit").await;
+                tx.commit().await?;
+                it.reach("after the commit").await;
+                Ok(statement)
+            }),
+            _ => cx.step(step, async move |cx| it.work(&cx).await),
         };
-        let result = match (step, &targets.postgres) {
-            ("ours", Some(_)) => {
-                let work = async |tx: PgTransaction| {
-                    tx.execute(EFFECT, &[&effect]).await?;
-                    work().await
-                };
-                cx.step_in_transaction(step, work).await?
-            }
-            ("own", Some(url)) => {
-                let own = cx.step_in_own_transaction(step, async |recorder| {
-                    let (mut client, connection) = tokio_postgres::connect(url, NoTls).await?;
-                    actix_rt::spawn(connection);
-                    let tx = client.transaction().await?;
-                    tx.execute(EFFECT, &[&effect]).await?;
-                    let statement = recorder.statement(&work().await?)?;
-                    tx.execute(&statement.sql(), &[&statement.parameter()]).await?;
-                    reach("before the commit").await;
-                    tx.commit().await?;
-                    reach("after the commit").await;
-                    Ok(statement)
-                });
-                own.await?
-            }
-            _ => cx.step(step, work()).await?,
-        };
-        note("passed", step, result)?;
-        cx.emit(&result).await?;
-        reach(&format!("after {step}")).await;
+        stage.note("passed", result.await?)?;
+        stage.reach(&format!("after {step}")).await;
         if step == "plain" {
             cx.sleep("nap", PAUSE).await?;
         }
@@ -119,8 +137,7 @@ async fn staged(job: Staged, cx: JobContext, targets: Data<StepTargets>) -> Resu
     Ok(())
 }
 
-/// Returns the output items of a finished job that were not replaced. Each step emits two, and one
-/// more follows each step.
+/// Returns the output items of a finished job that were not replaced. Each step emits two.
 async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
     let (mut output, mut items) =
         (front.output::<u64, _>(&Ticket::<Staged>::of(row.id), 0), Vec::new());
@@ -137,7 +154,7 @@ async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
 /// Checks the finished jobs against the ledger and the effects. Returns how many step runs ended
 /// without a stored result.
 pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) -> usize {
-    // For each job and step, the fencing token of the run whose result is stored.
+    // For each job and step, the token of the try whose result is stored.
     let mut stored = BTreeMap::<String, u64>::new();
     for row in rows {
         let steps = front.steps(row.id).await.unwrap();
@@ -145,7 +162,7 @@ pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) ->
         if row.state == JobState::Succeeded {
             assert_eq!(names, ["plain", "nap", "ours", "own"], "{row:?}");
             let results = steps.iter().filter_map(|step| step.result.as_ref()?.parse().ok());
-            let expected: Vec<u64> = results.flat_map(|token: u64| [token; 3]).collect();
+            let expected: Vec<u64> = results.flat_map(|token: u64| [token; 2]).collect();
             assert_eq!(emitted(front, row).await, expected, "the output of {row:?}");
         } else {
             let is_explained = matches!(
@@ -170,7 +187,7 @@ pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) ->
             assert_eq!(Some(token), stored, "an attempt got a result that is not stored: {line}");
         } else {
             assert!(stored.is_none_or(|stored| token <= stored), "a finished step ran: {line}");
-            assert!(runs.insert((step, token)), "a step ran twice in one attempt: {line}");
+            assert!(runs.insert((step, token)), "a step ran twice as one try: {line}");
         }
     }
     if let Database::Postgres { server, .. } = database {

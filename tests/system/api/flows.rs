@@ -49,17 +49,16 @@ impl Handles<Line> for Diary {
     }
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 pub(crate) fn node() -> MeshBuilder {
     Mesh::builder("a").status_socket(None).actor::<Diary, Line>().job(
-        async |Relay(count), cx: JobContext| {
-            cx.progress(1, 2, "relaying");
+        async |Relay(count), cx: FlowContext, job: JobContext| {
+            job.progress(1, 2, "relaying");
             for n in 0..count {
                 let line: Line =
-                    cx.receive(&format!("get {n}"), Duration::from_secs(3_600)).await?.unwrap();
+                    cx.receive(format!("get {n}"), Duration::from_secs(3_600)).await?.unwrap();
                 let child =
-                    cx.start_child(&format!("put {n}"), Diary::message("a/b", &line)).await?;
-                cx.outcome(&format!("done {n}"), &child).await?.into_result()?;
+                    cx.start_child(format!("put {n}"), Diary::message("a/b", &line)).await?;
+                cx.outcome(format!("done {n}"), &child).await?.into_result()?;
             }
             Ok(())
         },

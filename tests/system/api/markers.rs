@@ -82,6 +82,7 @@ macro_rules! job {
 }
 
 job!(Fail(String) -> Unwritable, "fail");
+job!(Refuse(String) -> Unwritable, "refuse");
 job!(Parent(()) -> (), "parent");
 job!(Order(()) -> (), "order");
 job!(Strict(Card) -> (), "strict");
@@ -138,14 +139,15 @@ fn log() {
     });
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
+async fn fail(Fail(how): Fail, cx: FlowContext) -> Result<Unwritable, JobError> {
     log();
     let mark = marker(&how);
     match how.as_str() {
         "panic" => panic!("{mark}"),
         "stderr" => return Err(JobError::retry(stderr(&how))),
-        "snooze" => return Err(JobError::snooze(HOUR, stderr(&how))),
+        "snooze" => {
+            cx.step("poll", async |_| Err(JobError::snooze(HOUR, stderr("snooze")))).await?
+        }
         "constraint" => {
             return Err(JobError::retry(format!(
                 "ERROR: duplicate key\nDETAIL: Key (card)=({mark})"
@@ -156,11 +158,11 @@ async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
         }
         "serde" => _ = serde_json::from_value::<Card>(secret(&how))?,
         "variant" => _ = serde_json::from_value::<Brand>(mark.into())?,
-        "write" => _ = cx.step("write", async { Ok(Unwritable(mark)) }).await?,
-        "read" => _ = cx.step("read", async { Ok(Unreadable(mark)) }).await?,
+        "write" => _ = cx.step("write", async move |_| Ok(Unwritable(mark.clone()))).await?,
+        "read" => _ = cx.step("read", async move |_| Ok(Unreadable(mark.clone()))).await?,
         "signal" => _ = cx.receive::<Card>("pay", HOUR).await?,
         "passed" => {
-            let child = Enqueue::new(&Fail("passed_on".into()));
+            let child = Enqueue::new(&Refuse("passed".into()));
             let child = cx.start_child("start", child).await?;
             cx.outcome("end", &child).await?.into_result()?;
         }
@@ -171,22 +173,20 @@ async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
 
 /// A flow whose own arguments have no marker. Its steps store its children's outcomes, and those
 /// outcomes contain markers.
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
+async fn parent(_: Parent, cx: FlowContext) -> Result<(), JobError> {
     let jobs = [0, 1].map(|_| Enqueue::new(&Echo(secret("child"))));
     let children = cx.start_children("echo", jobs).await?;
     cx.outcomes("echoed", &children).await?;
-    let child = cx.start_child("fail", Enqueue::new(&Fail("offspring".into()))).await?;
+    let child = cx.start_child("fail", Enqueue::new(&Refuse("offspring".into()))).await?;
     _ = cx.outcome("failed", &child).await?;
     let child = cx.start_child("send", Vault::message("good", &Deposit(secret("message")))).await?;
     _ = cx.outcome("sent", &child).await?;
     Ok(())
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
-    _ = cx.step("try", async { Err::<(), _>(JobError::permanent(stderr("handled"))) }).await;
-    cx.emit(&secret("output")).await?;
+async fn order(_: Order, cx: FlowContext) -> Result<(), JobError> {
+    _ = cx.step("try", async move |_| Err::<(), _>(JobError::permanent(stderr("handled")))).await;
+    cx.step("emit", async |step| step.emit(&secret("output")).await).await?;
     cx.compensate("refund", Enqueue::new(&Echo(secret("undo")))).await?;
     cx.receive::<Deposit>("pay", HOUR).await?;
     Err(JobError::permanent("sold out"))
@@ -228,6 +228,7 @@ async fn start(store: Store) -> Mesh {
     meshwork_actors::jobs::attempt_log::AttemptLog::enable();
     let node = Mesh::builder("a").status_socket(None).store(store);
     let node = node.job(echo).job(fail).job(parent).job(order).actor::<Vault, Deposit>();
+    let node = node.job(async |Refuse(location)| Ok(Unwritable(marker(&location))));
     let node = node.job(async |_: Strict, _: JobContext| Ok(())).singleton("vault", |_| Guard);
     let mesh = node.start().await.unwrap();
     let tick = Enqueue::new(&Echo(secret("schedule"))).metadata("card", marker("schedule"));
@@ -260,7 +261,9 @@ async fn plant(Shop { api, mesh, .. }: &Shop) {
         if how == "signal" {
             pay(&job, how).await;
         }
-        let route = if how == "snooze" { "" } else { "/outcome" };
+        // A flow that snoozes or halts has no outcome.
+        let is_unfinished = ["snooze", "panic", "write", "read", "result", "signal"].contains(&how);
+        let route = if is_unfinished { "" } else { "/outcome" };
         shows(&format!("GET /jobs/{job}{route}"), how).await;
     }
     shows("GET /singletons", "singleton").await;

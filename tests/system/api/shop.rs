@@ -24,9 +24,8 @@ impl Job for Echo {
     type Output = Value;
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-pub(super) async fn echo(Echo(arguments): Echo, cx: JobContext) -> Result<Value, JobError> {
-    let copy = cx.step("copy", async { Ok(arguments) }).await?;
+pub(super) async fn echo(Echo(arguments): Echo, cx: FlowContext) -> Result<Value, JobError> {
+    let copy = cx.step("copy", async move |_| Ok(arguments.clone())).await?;
     match copy["error"].as_str() {
         Some(error) => Err(JobError::permanent(error.to_owned())),
         None => Ok(copy),

@@ -1,5 +1,4 @@
 //! Finds flows and reads their traces, on every store.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
 use std::time::Duration;
 
@@ -33,13 +32,13 @@ impl Job for Part {
     type Output = u32;
 }
 
-async fn part(Part(n): Part, cx: JobContext) -> Result<u32, JobError> {
-    cx.step("pick", async { Ok(()) }).await?;
+async fn part(Part(n): Part, cx: FlowContext) -> Result<u32, JobError> {
+    cx.step("pick", async move |_| Ok(())).await?;
     if n == 7 { Err(JobError::permanent("out of stock")) } else { Ok(n) }
 }
 
-async fn order(Order(parts): Order, cx: JobContext) -> Result<(), JobError> {
-    let charge = async {
+async fn order(Order(parts): Order, cx: FlowContext) -> Result<(), JobError> {
+    let charge = async |_| {
         actix_rt::time::sleep(Duration::from_millis(5)).await;
         Ok(12_u32)
     };
@@ -61,24 +60,24 @@ impl Job for Shipment {
     type Output = ();
 }
 
-async fn shipment(Shipment(way): Shipment, cx: JobContext) -> Result<(), JobError> {
-    let way = way.as_str();
+async fn shipment(Shipment(way): Shipment, cx: FlowContext) -> Result<(), JobError> {
     if way == "parent" {
         cx.start_children("orders", [Enqueue::new(&Order(0))]).await?;
     }
-    let ship = async {
+    let how = way.clone();
+    let ship = async move |_| {
         actix_rt::time::sleep(Duration::from_millis(5)).await;
-        assert_ne!(way, "panic");
-        if way == "timeout" {
+        assert_ne!(how, "panic");
+        if how == "timeout" {
             std::future::pending::<()>().await;
         }
         Err::<(), _>(JobError::permanent("no carrier"))
     };
     let shipped = cx.step("ship", ship).await;
-    if way == "error" {
+    if way == "error" || way == "timeout" {
         return shipped;
     }
-    cx.step("notify", async { Ok(()) }).await?;
+    cx.step("notify", async move |_| Ok(())).await?;
     if way == "late" { shipped } else { Err(JobError::permanent("gave up")) }
 }
 
@@ -94,7 +93,7 @@ async fn check_stops(api: &Api) {
         let job =
             json!({ "handler": "parcel", "arguments": way, "max_attempts": 1, "timeout": timeout });
         let detail = format!("GET /jobs/{}", api.enqueue(job).await);
-        api.until(&detail, "/status", "dead").await;
+        api.until(&detail, "/status", if way == "panic" { "retrying" } else { "dead" }).await;
         let job = api.ok(&detail).await;
         assert_eq!(job["trace"]["stop"], json!({ "step": step, "is_after": is_after }), "{way}");
         assert_eq!(bar(&job, "ship")["status"], "failed", "{way}");

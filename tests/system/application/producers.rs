@@ -83,11 +83,14 @@ impl Handles<Add> for Cart {
     }
 }
 
-#[allow(deprecated, reason = "only a JobContext has both ways")]
-async fn order(Order(way): Order, cx: JobContext) -> Result<(), JobError> {
+async fn order(Order(way): Order, cx: FlowContext) -> Result<(), JobError> {
     match way {
         Way::Child => drop(cx.start_detached("mail", Enqueue::new(&Mail(way))).await?),
-        _ => _ = cx.enqueue(Mail(way)).await?,
+        _ => {
+            _ = cx
+                .step("mail", async move |step| Ok(step.job().enqueue(Mail(way)).await?.id()))
+                .await?
+        }
     }
     Ok(())
 }

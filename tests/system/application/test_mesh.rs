@@ -64,13 +64,14 @@ async fn job_is_visible_as_soon_as_its_transaction_commits() {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
 async fn drain_runs_children_and_the_retries_of_a_called_actor() {
-    #[allow(deprecated, reason = "the handler also calls through the node")]
-    async fn book(_: Book, cx: JobContext) -> Result<(), JobError> {
+    async fn book(_: Book, cx: FlowContext) -> Result<(), JobError> {
         let child = cx.start_child("mail", Enqueue::new(&Mail(1))).await?;
         cx.outcome("mailed", &child).await?.into_result()?;
-        cx.mesh()?.call(Counter::message("a", &Add)).await?;
+        cx.step("add", async |step| {
+            Ok(step.job().mesh()?.call(Counter::message("a", &Add)).await?)
+        })
+        .await?;
         Ok(())
     }
     for db in Database::both().await {

@@ -28,15 +28,14 @@ impl Signal for Approved {
 }
 
 /// A flow that panics if it runs on the node `bad`, which represents the faulty release.
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
-    cx.step_with_undo("reserve", async { Ok(3_u32) }, |_| charge("release")).await?;
+async fn order(_: Order, cx: FlowContext) -> Result<(), JobError> {
+    cx.step_with_undo("reserve", async move |_| Ok(3_u32), |_| charge("release")).await?;
     let payments = cx.start_children("pay", [charge("card"), charge("voucher")]).await?;
     cx.outcomes("paid", &payments).await?;
     cx.compensate("refund", charge("refund")).await?;
     cx.receive::<Approved>("approval", LATER).await?;
-    let ship = async {
-        assert_ne!(cx.node().as_str(), "bad", "no carrier is configured");
+    let ship = async |step: StepContext| {
+        assert_ne!(step.job().node().as_str(), "bad", "no carrier is configured");
         Ok(())
     };
     cx.step("ship", ship).await

@@ -20,9 +20,8 @@ impl Job for Hostile {
     type Output = ();
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn hostile(Hostile(text): Hostile, cx: JobContext) -> Result<(), JobError> {
-    cx.step(NAME, async { Ok(text.clone()) }).await?;
+async fn hostile(Hostile(text): Hostile, cx: FlowContext) -> Result<(), JobError> {
+    let text = cx.step(NAME, async move |_| Ok(text.clone())).await?;
     Err(JobError::permanent(text))
 }
 

@@ -1,5 +1,7 @@
 //! Tests that a job's page shows its output as it arrives.
 
+use std::time::Duration;
+
 use meshwork::prelude::*;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Mutex, mpsc};
@@ -16,23 +18,18 @@ impl Job for Answer {
 
 /// Emits the text fragments that the test sends. An empty fragment fails the step, which then runs
 /// again.
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
-async fn answer(
-    _: Answer,
-    cx: JobContext,
-    tokens: Data<Mutex<UnboundedReceiver<String>>>,
-) -> Result<(), JobError> {
-    let draft = async || {
+async fn answer(_: Answer, cx: FlowContext) -> Result<(), JobError> {
+    let draft = async |step: StepContext| {
+        let tokens = step.data::<Mutex<UnboundedReceiver<String>>>()?;
         while let Some(token) = tokens.lock().await.recv().await {
             if token.is_empty() {
-                return Err(JobError::retry("cut off"));
+                return Err(JobError::retry_after(Duration::ZERO, "cut off"));
             }
-            cx.emit(&token).await?;
+            step.emit(&token).await?;
         }
         Ok(())
     };
-    _ = cx.step("draft", draft()).await;
-    cx.step("draft", draft()).await
+    cx.step("draft", draft).await
 }
 
 #[test_macros::actix]

@@ -1,8 +1,8 @@
-//! The generated flows of `tests/jobs/generated.rs`, on PostgreSQL.
+//! The generated flows of `tests/jobs/flows/generated.rs`, on PostgreSQL.
 
 use meshwork::MeshBuilder;
-use meshwork_test_support::generated::declared;
 use meshwork_test_support::generated::harness::{check_with_pruning, check_with_restarts, seeds};
+use meshwork_test_support::generated::program::Mix;
 use meshwork_test_support::stores::SERVER;
 
 #[test_macros::actix]
@@ -11,7 +11,7 @@ async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {
         SERVER.create(database, None);
         let configure =
             |node: MeshBuilder| node.slots(4).store(SERVER.url(database).parse().unwrap());
-        check_with_restarts(seeds(12), drains, configure).await;
+        check_with_restarts(seeds(12), Mix::Faulty, drains, configure).await;
     }
 }
 
@@ -22,10 +22,10 @@ async fn pruning_between_crashes_does_not_change_the_effects_of_generated_flows(
 }
 
 #[test_macros::actix]
-async fn declared_flows_keep_their_rules_across_restarts() {
-    for (database, drains) in [("declared_drains", true), ("declared_aborts", false)] {
+async fn racing_flows_keep_their_rules_across_restarts() {
+    for (database, drains) in [("racing_drains", true), ("racing_aborts", false)] {
         SERVER.create(database, None);
-        let store = SERVER.url(database).parse().unwrap();
-        declared::harness::check_with_restarts(seeds(20), drains, store).await;
+        let configure = |node: MeshBuilder| node.store(SERVER.url(database).parse().unwrap());
+        check_with_restarts(seeds(20), Mix::Racing, drains, configure).await;
     }
 }

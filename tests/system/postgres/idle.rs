@@ -21,7 +21,6 @@ static DONE: AtomicU32 = AtomicU32::new(0);
 #[derive(Serialize, Deserialize)]
 enum Work {
     Nothing,
-    Flow,
     Retry,
     Limited,
 }
@@ -31,14 +30,18 @@ impl Job for Work {
     type Output = ();
 }
 
-#[allow(deprecated, reason = "covers the released steps of `JobContext`")]
+#[derive(Serialize, Deserialize, Job)]
+#[job(name = "flow")]
+struct Flow;
+
+async fn flow(_: Flow, cx: FlowContext) -> Result<(), JobError> {
+    cx.sleep("pause", PAUSE).await?;
+    cx.start_detached("retry", Enqueue::new(&Work::Retry).backoff(PAUSE, PAUSE)).await.map(drop)
+}
+
 async fn work(work: Work, cx: JobContext) -> Result<(), JobError> {
     match work {
         Work::Nothing => {}
-        Work::Flow => {
-            cx.sleep("pause", PAUSE).await?;
-            cx.enqueue(Enqueue::new(&Work::Retry).backoff(PAUSE, PAUSE)).await?;
-        }
         Work::Retry if cx.attempt() == 1 => return Err(std::io::Error::other("not yet").into()),
         Work::Retry => {
             cx.enqueue(Alarm::message("a", &Ring { is_due: false })).await?;
@@ -85,10 +88,10 @@ async fn node_becomes_idle_only_after_all_follow_up_work_has_finished() {
     let folder = folder_in_memory();
     let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
     for store in [postgres, Store::sqlite(folder.path().join("jobs.db"))] {
-        let node = Mesh::on(store).job(work).actor::<Alarm, Ring>();
+        let node = Mesh::on(store).job(work).job(flow).actor::<Alarm, Ring>();
         let limit = Limit::new().concurrency(1).rate(1, PAUSE);
         let mesh = node.limit("slow", limit).start().await.unwrap();
-        mesh.enqueue(Enqueue::new(&Work::Flow)).await.unwrap();
+        mesh.enqueue(Flow).await.unwrap();
         timeout(LIMIT, mesh.idle_for(Duration::from_secs(30))).await.unwrap();
         assert_eq!(DONE.swap(0, Ordering::SeqCst), 2);
         mesh.shutdown(Duration::ZERO).await;

@@ -1,9 +1,10 @@
 //! Steps on PostgreSQL: their round trips, lost replies, and transactions with the application's rows.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::stores::PostgresOptions;
 use meshwork::{MeshBuilder, PgTransaction};
@@ -16,6 +17,7 @@ use meshwork_protocol::store::jobs::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
 use tokio_postgres::{Client, NoTls};
@@ -116,46 +118,53 @@ impl Job for Pay {
     type Output = [u32; 3];
 }
 
-/// A flow that fails twice. Its first attempt fails inside a step's transaction, and its second
-/// attempt fails after a step has committed. Each step returns the number of the attempt that ran
-/// the step.
-async fn pay(Pay(url): Pay, cx: JobContext) -> Result<[u32; 3], JobError> {
-    let fail_in = |attempt| {
-        let error = JobError::retry_after(Duration::ZERO, "again");
-        if cx.attempt() == attempt { Err(error) } else { Ok(cx.attempt()) }
-    };
-    let both_are_open = Barrier::new(2);
-    let ours = async |name| {
-        let work = async |tx: PgTransaction| {
+/// A flow whose steps fail once: `left` and `right` inside their transactions, and `own` after its
+/// commit. Each step returns the number of its try.
+async fn pay(Pay(url): Pay, cx: FlowContext) -> Result<[u32; 3], JobError> {
+    let again = || JobError::retry_after(Duration::ZERO, "again");
+    let both_are_open = Rc::new(Barrier::new(2));
+    let ours = |name: &'static str| {
+        let both_are_open = both_are_open.clone();
+        cx.step_in_transaction(name, async move |step, tx| {
             tx.execute(EFFECT, &[&name]).await?;
             both_are_open.wait().await;
-            fail_in(1)
-        };
-        cx.step_in_transaction(name, work).await
+            if step.attempt() == 1 { Err(again()) } else { Ok(step.attempt()) }
+        })
     };
     let (left, right) = try_join(ours("left"), ours("right")).await?;
-    let own = cx.step_in_own_transaction("own", async |step| {
+    let own = cx.step_in_own_transaction("own", async move |step, recorder| {
         let (mut client, connection) = tokio_postgres::connect(&url, NoTls).await?;
         actix_rt::spawn(connection);
         let tx = client.transaction().await?;
         tx.execute(EFFECT, &[&"own"]).await?;
-        let statement = step.statement(&cx.attempt())?;
+        let statement = recorder.statement(&step.attempt())?;
         tx.execute(&statement.sql(), &[&statement.parameter()]).await?;
         tx.commit().await?;
-        fail_in(2).map(|_| statement)
+        Err(again())
     });
     Ok([left, right, own.await?])
 }
 
-/// Runs one job in a schema with a custom name. Returns its outcome and its effects.
-async fn run(node: MeshBuilder) -> (Outcome<[u32; 3]>, String) {
+/// Runs one job in a schema with a custom name. Returns its outcome, or its error if it has
+/// halted, and its effects.
+async fn run(node: MeshBuilder) -> (Result<Outcome<[u32; 3]>, String>, String) {
     let database = database(&SERVER);
     SERVER.ask(&database, EFFECTS);
     let url = SERVER.url(&database);
     let options = PostgresOptions::new(&url).unwrap().with_schema("billing").unwrap();
     let mesh = node.bind("127.0.0.1:0").store(Store::postgres_with(options)).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Pay(url))).await.unwrap();
-    let outcome = mesh.outcome(&ticket).await.unwrap();
+    let mut halt = None;
+    eventually("the flow finishes or halts", async || {
+        let job = mesh.job_details(ticket.id()).await.unwrap().unwrap().summary;
+        halt = job.error.filter(|it| job.state == JobState::Failed && !it.contains("(attempt "));
+        halt.is_some() || job.state.is_final()
+    })
+    .await;
+    let outcome = match halt {
+        Some(error) => Err(error),
+        None => Ok(mesh.outcome(&ticket).await.unwrap()),
+    };
     mesh.shutdown(Duration::from_secs(5)).await;
     let untimed = "SELECT count(*) FROM billing.steps \
         WHERE name IN ('left', 'right', 'own') AND coalesce(ran_ms, 0) = 0";
@@ -165,12 +174,12 @@ async fn run(node: MeshBuilder) -> (Outcome<[u32; 3]>, String) {
 
 #[test_macros::actix]
 async fn transactional_steps_take_effect_once() {
-    let expected = (Outcome::Succeeded([2; 3]), "left own right".into());
+    let expected = (Ok(Outcome::Succeeded([2, 2, 1])), "left own right".into());
     assert_eq!(run(Mesh::builder("a").job(pay)).await, expected);
 }
 
 #[test_macros::actix]
-async fn job_fails_permanently_if_a_transactional_step_does_not_commit_its_result() {
+async fn flow_halts_if_a_transactional_step_does_not_commit_its_result() {
     // Each case has the step result that is recorded (if any), the transaction's last statement,
     // and the expected effects.
     let mistakes = [
@@ -180,64 +189,64 @@ async fn job_fails_permanently_if_a_transactional_step_does_not_commit_its_resul
         (Some([2; 3]), "COMMIT", "own"),
     ];
     for (executed, end, expected) in mistakes {
-        let careless = move |Pay(url): Pay, cx: JobContext| async move {
-            let own = cx.step_in_own_transaction("own", async |step| {
+        let careless = move |Pay(url): Pay, cx: FlowContext| async move {
+            let own = cx.step_in_own_transaction("own", async move |_, recorder| {
                 let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
                 actix_rt::spawn(connection);
                 client.batch_execute("BEGIN").await?;
                 client.execute(EFFECT, &[&"own"]).await?;
                 if let Some(result) = executed {
-                    let statement = step.statement::<[u32; 3]>(&result)?;
+                    let statement = recorder.statement::<[u32; 3]>(&result)?;
                     client.execute(&statement.sql(), &[&statement.parameter()]).await?;
                 }
                 client.batch_execute(end).await?;
-                step.statement(&[1_u32; 3])
+                recorder.statement(&[1_u32; 3])
             });
             own.await
         };
         let (outcome, effects) = run(Mesh::builder("a").job(careless)).await;
-        let Outcome::Failed { error, attempts: 1 } = outcome else { panic!("{end}: {outcome:?}") };
+        let error = outcome.expect_err(end);
         assert!(error.contains("`own` returned a statement that was not committed"), "{error}");
         assert_eq!(effects, expected);
     }
 }
 
 #[test_macros::actix]
-async fn transactional_handler_cannot_start_a_step_transaction() {
-    async fn both(job: Pay, cx: JobContext, _: PgTransaction) -> Result<[u32; 3], JobError> {
+async fn flow_cannot_take_the_transaction_of_a_handler() {
+    async fn both(job: Pay, cx: FlowContext, _: PgTransaction) -> Result<[u32; 3], JobError> {
         pay(job, cx).await
     }
-    let (Outcome::Failed { error, attempts: 1 }, _) = run(Mesh::builder("a").job(both)).await
-    else {
-        panic!("the job did not fail at once");
-    };
-    assert!(error.contains("but the handler takes a PgTransaction"), "{error}");
+    let store = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
+    let error = Mesh::on(store).job(both).start().await.err().unwrap().to_string();
+    assert!(error.contains("step_in_transaction"), "{error}");
 }
 
 #[test_macros::actix]
 async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_cancellation() {
-    let pay = async |Pay(url), cx: JobContext| {
+    let pay = async |Pay(url), cx: FlowContext| {
         let twice =
             "CREATE TABLE once (n int UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)";
-        let refused =
-            cx.step_in_transaction("refused", async |tx| Ok(tx.batch_execute(twice).await?));
-        assert!(refused.await.unwrap_err().is_retry());
+        let refused = cx
+            .step_in_transaction("refused", async move |_, tx| Ok(tx.batch_execute(twice).await?));
+        let error = refused.max_attempts(2).await.unwrap_err();
+        assert!(error.message().ends_with("(attempt 2 of 2)"), "{error}");
         let options = PostgresOptions::new(&url).unwrap().with_schema("billing").unwrap();
         let operator = meshwork::Client::connect(Store::postgres_with(options)).await.unwrap();
         for name in ["first", "second"] {
-            let work = async |tx: PgTransaction| {
-                operator.cancel(&Ticket::<Pay>::of(cx.id())).await?;
+            let (operator, id) = (operator.clone(), cx.id());
+            let work = async move |_, tx: PgTransaction| {
+                operator.cancel(&Ticket::<Pay>::of(id)).await?;
                 Ok(tx.execute(EFFECT, &[&name]).await?)
             };
             cx.step_in_transaction(name, work).await?;
         }
         Ok([0; 3])
     };
-    assert_eq!(run(Mesh::builder("a").job(pay)).await, (Outcome::Cancelled, "first".into()));
+    assert_eq!(run(Mesh::builder("a").job(pay)).await, (Ok(Outcome::Cancelled), "first".into()));
 }
 
 #[test_macros::actix]
-async fn declared_transactional_steps_take_effect_once_despite_failed_tries() {
+async fn transactional_steps_take_effect_once_despite_failed_tries() {
     let pay = async |Pay(url), cx: FlowContext| {
         let left = cx.step_in_transaction("left", async |step, tx| {
             tx.execute(EFFECT, &[&"left"]).await?;
@@ -266,6 +275,6 @@ async fn declared_transactional_steps_take_effect_once_despite_failed_tries() {
         Ok([left, right, own.await?])
     };
     let options = JobOptions::new().backoff(Duration::from_millis(1), Duration::from_millis(1));
-    let expected = (Outcome::Succeeded([3, 2, 2]), "left own right".into());
+    let expected = (Ok(Outcome::Succeeded([3, 2, 2])), "left own right".into());
     assert_eq!(run(Mesh::builder("a").job_with(pay, options)).await, expected);
 }

@@ -7,9 +7,10 @@ use meshwork::admin::JobState;
 use meshwork::prelude::*;
 use meshwork::{Client, MeshBuilder};
 
-use super::handler::{Flow, Record, node};
-use super::program::{Generator, Mix, Program, Reference};
-use super::world::{Effect, World};
+use super::handler::{Flow, Number, Record, node};
+use super::program::{Generator, Mix, NUMBERS, Program};
+use super::reference::Reference;
+use super::world::{Effect, Family, World};
 use crate::sized;
 
 pub const HOUR: Duration = Duration::from_secs(3_600);
@@ -21,17 +22,26 @@ pub fn seeds(count: u64) -> Range<u64> {
 }
 
 /// Enqueues each family's root flow. For `Mix::Unruly`, also enqueues a job that waits behind the
-/// root under the same serial key.
-pub async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
+/// root under the same serial key. For `Mix::Racing`, plans the flow's signals.
+pub async fn enqueue(world: &World, mesh: &Mesh, seeds: Range<u64>) {
+    let mix = world.mix;
     for seed in seeds {
         let root =
             Flow { seed, path: Vec::new(), program: Generator::program(seed, mix), offset: 0 };
-        mesh.enqueue(Enqueue::new(&root).serial(seed.to_string())).await.unwrap();
+        let root = mesh.enqueue(Enqueue::new(&root).serial(seed.to_string())).await.unwrap();
+        if mix == Mix::Racing {
+            // A third of the flows get all their signals at once.
+            for n in 0..NUMBERS {
+                let signal = SendSignal::new(&root, &Number(n));
+                world.lock().signals.insert((seed, n), (u64::from(n) * (seed % 3), vec![signal]));
+            }
+        }
         if mix == Mix::Unruly {
             let next = Record(seed, Vec::new(), "next".into());
             mesh.enqueue(Enqueue::new(&next).serial(seed.to_string())).await.unwrap();
         }
     }
+    world.send_signals(mesh).await;
 }
 
 /// Retries broken jobs, and returns `true` if no job was left to run or to retry.
@@ -47,12 +57,26 @@ pub async fn is_over(world: &World, mesh: &Mesh) -> bool {
 pub fn assert_all(
     world: &World,
     seeds: Range<u64>,
-    mix: Mix,
     check: impl Fn(&Program, &[Effect]) -> Option<String>,
 ) {
+    assert_families(world, seeds, |program, family| check(program, &family.effects));
+}
+
+/// Asserts that the flows of [`Mix::Racing`] have kept the rules, and have ended with their error.
+pub async fn assert_rules(world: &World, mesh: &Mesh, seeds: Range<u64>) {
+    let crashes = world.lock().crashes;
+    assert_families(world, seeds.clone(), |_, it| it.account.fault(&it.effects, crashes));
+    assert_eq!(mesh.counts().await.unwrap().of(JobState::Dead), seeds.end - seeds.start);
+}
+
+fn assert_families(
+    world: &World,
+    seeds: Range<u64>,
+    check: impl Fn(&Program, &Family) -> Option<String>,
+) {
     let fault = |seed| {
-        let program = Generator::program(seed, mix);
-        let fault = world.family(seed, |family| check(&program, &family.effects))?;
+        let program = Generator::program(seed, world.mix);
+        let fault = world.family(seed, |family| check(&program, family))?;
         Some((format!("seed {seed}: {fault}"), format!("{program:?}")))
     };
     let mut faults: Vec<_> = seeds.filter_map(fault).collect();
@@ -86,10 +110,11 @@ pub fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
 /// aborted otherwise.
 pub async fn check_with_restarts(
     seeds: Range<u64>,
+    mix: Mix,
     drains: bool,
     configure: impl Fn(MeshBuilder) -> MeshBuilder,
 ) {
-    check_on_a_node(seeds, Mix::Faulty, drains, None, configure).await;
+    check_on_a_node(seeds, mix, drains, None, configure).await;
 }
 
 /// Runs families on a node that is aborted again and again, while a client prunes its `store`.
@@ -107,14 +132,14 @@ async fn check_on_a_node(
     pruned_store: Option<Store>,
     configure: impl Fn(MeshBuilder) -> MeshBuilder,
 ) {
-    let world = World::new(Duration::from_millis(20));
+    let world = World::new(Duration::from_millis(20), mix);
     let start = async || configure(node(&world).bind("127.0.0.1:0")).start().await.unwrap();
     let mut mesh = start().await;
     if let Some(store) = pruned_store {
         let client = Client::connect(store).await.unwrap();
-        world.lock().pruner = Some((client, mix));
+        world.lock().pruner = Some(client);
     }
-    enqueue(&mesh, seeds.clone(), mix).await;
+    enqueue(&world, &mesh, seeds.clone()).await;
     for tick in 1..10_000 {
         tokio::time::sleep(world.tick).await;
         world.lock().now = tick;
@@ -129,7 +154,11 @@ async fn check_on_a_node(
             break;
         }
     }
+    if mix == Mix::Racing {
+        assert_rules(&world, &mesh, seeds).await;
+    } else {
+        assert_all(&world, seeds, same_effects);
+    }
     mesh.shutdown(HOUR).await;
-    assert_all(&world, seeds, mix, same_effects);
     world.stop_pruning();
 }

@@ -1,7 +1,9 @@
-//! Generates flows from seeds, runs them, and predicts their effects.
+//! Generates flows from seeds, runs them, and checks their effects.
 
-pub mod declared;
 pub mod handler;
 pub mod harness;
+mod ledger;
 pub mod program;
+pub mod reference;
+mod tries;
 pub mod world;

@@ -1,5 +1,4 @@
-//! Generates random programs for flows to run, and predicts their effects with a model that never
-//! suspends or replays.
+//! Generates random programs for flows to run.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -11,12 +10,20 @@ pub type Label = u32;
 /// receive each signal.
 pub const SIGNALS: usize = 3;
 
+/// The number of signals that each flow of [`Mix::Racing`] is sent.
+pub const NUMBERS: u32 = 4;
+
+/// The number of tries of an [`Op::Tried`].
+pub const ATTEMPTS: u32 = 3;
+
+pub type Ops = Vec<(Label, Op)>;
+
 /// The offset added to the labels of effects that a rewind repeats.
 pub const REWOUND: Label = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Program {
-    pub ops: Vec<(Label, Op)>,
+    pub ops: Ops,
     /// Whether the job deliberately ends with the permanent error `BUSINESS_FAILURE`.
     pub fails: bool,
 }
@@ -25,12 +32,11 @@ pub struct Program {
 pub enum Op {
     /// A step that yields the given number of times before its effect.
     Step(u8),
-    /// A step that fails the attempt once. The number selects whether the handler returns the
-    /// step's error unchanged, quotes it or replaces it.
-    Flaky(u8),
+    /// A step whose first try fails.
+    Flaky,
     /// A step that fails until the handler has used a fallback.
     Declined,
-    /// A step that a loop tries three times under one name, with a sleep between the tries.
+    /// A step that succeeds in its third try, with a backoff of one tick.
     Loop,
     /// A plain await followed by a step, running concurrently with a sleep.
     Fetch,
@@ -41,6 +47,7 @@ pub enum Op {
         at: Option<u64>,
         is_malformed_first: bool,
     },
+    /// A step that wins a `select!` against a sleep.
     Race,
     Compensate,
     WithUndo,
@@ -55,15 +62,52 @@ pub enum Op {
     /// A step with a wrong result, followed by `ops`. The job then panics or sleeps until it is
     /// rewound to that step.
     Rewound {
-        ops: Vec<(Label, Op)>,
+        ops: Ops,
         panics: bool,
     },
-    Nested(Vec<(Label, Op)>),
-    Join(Join, Vec<Vec<(Label, Op)>>),
+    Join(Join, Vec<Ops>),
     Child {
         program: Program,
         is_awaited: bool,
     },
+    /// A step whose tries are recorded in the ledger.
+    Tried {
+        work: Work,
+        has_undo: bool,
+    },
+    /// A wait for any of the flow's [`NUMBERS`] signals.
+    Take,
+    Call,
+    TryJoin(Ops, Ops),
+    Select(Ops, Ops),
+    /// Races the operations against a sleep with `select!`, and fails if the sleep wins.
+    Timeout(Ops),
+    /// Runs two branches at a time with `buffer_unordered`, until one fails.
+    Unordered(Vec<Ops>),
+    /// Runs two branches at a time with `buffered`, and runs a step after each branch finishes. The
+    /// other branch is not polled during that step.
+    Buffered(Vec<Ops>),
+    /// Catches an error, runs a step that stands for a refund, and returns the error.
+    UndoByHand(Ops),
+    /// Runs all operations, and then returns their errors as one.
+    Collect(Ops),
+}
+
+/// The behaviour of a step's tries.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Work {
+    /// Each try takes `ms`, and the first `failures` of them fail.
+    Flaky { ms: u64, failures: u32 },
+    /// Fails permanently.
+    Refused,
+    /// The first try exceeds the step's timeout.
+    HangsOnce,
+}
+
+impl Work {
+    pub(super) fn succeeds(self) -> bool {
+        !matches!(self, Self::Refused | Self::Flaky { failures: ATTEMPTS.., .. })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,14 +120,17 @@ pub enum Join {
 /// Which operations a family may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mix {
-    /// No attempt fails, so the time of each effect is known.
+    /// No step fails by chance, so the time of each effect is known.
     Smooth,
-    /// Attempts can fail, and the root flow can have bugs.
+    /// Tries can fail, and the root flow can have bugs.
     Faulty,
     /// Any job can die in an outage, and no job has compensations.
     Outages,
     /// Jobs are cancelled, and children are not always awaited. The effects cannot be predicted.
     Unruly,
+    /// Branches race and drop each other. The effects cannot be predicted, so the ledger checks the
+    /// rules of flows instead.
+    Racing,
 }
 
 pub struct Generator {
@@ -98,6 +145,9 @@ pub struct Generator {
 struct OpPosition {
     depth: u32,
     may_break: bool,
+    /// Whether a retry would repeat a step that fails here. It would not inside a join, even of an
+    /// ancestor, because another branch can begin a step after the failure.
+    is_retriable: bool,
     /// Whether the operation is in a branch of a join. If so, the operation must not await anything
     /// outside a step, because such an await could change the order in which the branches finish.
     is_joined: bool,
@@ -106,9 +156,13 @@ struct OpPosition {
 impl Generator {
     pub fn program(seed: u64, mix: Mix) -> Program {
         let mut it = Self { rng: Rng::with_seed(seed), mix, labels: 0 };
+        if mix == Mix::Racing {
+            return Program { ops: vec![(0, Op::Collect(it.racing_ops(2, 3)))], fails: true };
+        }
         let fails = it.rng.u8(..4) < if mix == Mix::Unruly { 3 } else { 1 };
         let may_break = matches!(mix, Mix::Faulty | Mix::Outages);
-        let mut ops = it.ops(OpPosition { depth: 0, may_break, is_joined: false }, &mut 0);
+        let mut ops = it
+            .ops(OpPosition { depth: 0, may_break, is_retriable: true, is_joined: false }, &mut 0);
         if mix != Mix::Unruly && it.rng.u8(..4) == 0 {
             let first = it.rng.usize(..ops.len());
             let repeated = ops.drain(first..=it.rng.usize(first..ops.len())).collect();
@@ -123,7 +177,7 @@ impl Generator {
 
     /// Inserts `Op::Continue` at random positions, to split some of a family's jobs into several
     /// runs.
-    fn add_runs(&mut self, ops: &mut Vec<(Label, Op)>) {
+    fn add_runs(&mut self, ops: &mut Ops) {
         for (_, op) in ops.iter_mut() {
             if let Op::Child { program, .. } = op {
                 self.add_runs(&mut program.ops);
@@ -131,15 +185,14 @@ impl Generator {
         }
         // In `Mix::Unruly`, continue only before the first child, because unwinding a family does
         // not undo the children of earlier runs.
-        let has_child =
-            |(_, op): &(_, Op)| matches!(op, Op::Child { .. } | Op::Nested(_) | Op::Join(..));
+        let has_child = |(_, op): &(_, Op)| matches!(op, Op::Child { .. } | Op::Join(..));
         let last = ops.iter().position(has_child).filter(|_| self.mix == Mix::Unruly);
         while self.rng.u8(..3) == 0 {
             ops.insert(self.rng.usize(..=last.unwrap_or(ops.len())), (0, Op::Continue));
         }
     }
 
-    fn ops(&mut self, position: OpPosition, signals: &mut usize) -> Vec<(Label, Op)> {
+    fn ops(&mut self, position: OpPosition, signals: &mut usize) -> Ops {
         let count = self.rng.usize(1..=if position.depth == 0 { 6 } else { 3 });
         let labelled = |_| {
             self.labels += 1;
@@ -151,7 +204,7 @@ impl Generator {
     fn op(&mut self, position: OpPosition, signals: &mut usize) -> Op {
         let (inner, mix) = (OpPosition { depth: position.depth + 1, ..position }, self.mix);
         match self.rng.u8(..if position.depth < 3 { 20 } else { 14 }) {
-            0 if mix != Mix::Smooth => Op::Flaky(self.rng.u8(..3)),
+            0 if mix != Mix::Smooth => Op::Flaky,
             1 | 2 => Op::Declined,
             3 => Op::Loop,
             4 if !position.is_joined => Op::Fetch,
@@ -166,18 +219,17 @@ impl Generator {
             9 => Op::Race,
             10 if mix != Mix::Outages => Op::Compensate,
             11 if mix != Mix::Outages => Op::WithUndo,
-            12 if position.may_break => {
-                Op::Broken { panics: mix == Mix::Faulty || self.rng.bool() }
-            }
+            12 if position.may_break => Op::Broken {
+                panics: mix == Mix::Faulty || !position.is_retriable || self.rng.bool(),
+            },
             12 if mix == Mix::Unruly && !position.is_joined => Op::Cancel,
-            14 => Op::Nested(self.ops(inner, signals)),
-            15..=17 => {
+            14..=17 => {
                 let join = match self.rng.u8(..24) {
                     0 => Join::Unordered,
                     1..12 => Join::All,
                     _ => Join::Try,
                 };
-                let inner = OpPosition { is_joined: true, ..inner };
+                let inner = OpPosition { is_joined: true, is_retriable: false, ..inner };
                 Op::Join(join, (0..self.rng.u8(2..4)).map(|_| self.ops(inner, signals)).collect())
             }
             18 | 19 => {
@@ -190,66 +242,43 @@ impl Generator {
             _ => Op::Step(self.rng.u8(..3)),
         }
     }
-}
 
-/// The model that predicts the effects of a family, each with its time.
-#[derive(Default)]
-pub struct Reference {
-    effects: Vec<(String, u64)>,
-    /// The offset added to each label.
-    offset: Label,
-}
-
-impl Reference {
-    pub fn effects(program: &Program) -> Vec<(String, u64)> {
-        let mut reference = Self::default();
-        reference.job(program, 0);
-        reference.effects.sort();
-        reference.effects
+    fn racing_ops(&mut self, depth: u32, count: usize) -> Ops {
+        let op = |_| {
+            self.labels += 1;
+            (self.labels, self.racing_op(depth))
+        };
+        (0..count).map(op).collect()
     }
 
-    fn job(&mut self, program: &Program, now: u64) -> u64 {
-        let mut undos = Vec::new();
-        let now = self.ops(&program.ops, now, &mut undos);
-        self.effects
-            .extend(undos.iter().filter(|_| program.fails).map(|it| (format!("undo {it}"), now)));
-        now
+    fn branch(&mut self, depth: u32) -> Ops {
+        let count = self.rng.usize(1..3);
+        self.racing_ops(depth - 1, count)
     }
 
-    /// Returns the time at which `ops` are done.
-    fn ops(&mut self, ops: &[(Label, Op)], mut now: u64, undos: &mut Vec<Label>) -> u64 {
-        for (label, op) in ops {
-            let label = label + self.offset;
-            let (effect, at) = match op {
-                Op::Continue => {
-                    undos.clear();
-                    continue;
-                }
-                Op::Rewound { ops, .. } => {
-                    now = self.ops(ops, now, undos);
-                    self.offset = REWOUND;
-                    now = self.ops(ops, now, undos);
-                    self.offset = 0;
-                    ("done", now)
-                }
-                Op::Declined => ("wallet", now),
-                Op::Loop => ("done", now + 2),
-                Op::Sleep(ticks) => ("done", now + ticks),
-                Op::Receive { at: Some(at), .. } => ("received", now.max(*at)),
-                Op::Receive { at: None, .. } => ("missed", now + 2),
-                Op::Nested(ops) => ("done", self.ops(ops, now, undos)),
-                Op::Join(_, branches) => {
-                    ("done", branches.iter().map(|it| self.ops(it, now, undos)).max().unwrap())
-                }
-                Op::Child { program, .. } => {
-                    (if program.fails { "fallback" } else { "done" }, self.job(program, now))
-                }
-                _ => ("done", now),
-            };
-            undos.extend(matches!(op, Op::Compensate | Op::WithUndo).then_some(label));
-            self.effects.push((format!("{effect} {label}"), at));
-            now = at + u64::from(matches!(op, Op::Fetch));
+    fn racing_op(&mut self, depth: u32) -> Op {
+        match self.rng.u8(..if depth == 0 { 9 } else { 18 }) {
+            0..3 => Op::Tried { work: self.work(), has_undo: false },
+            3 | 4 => Op::Tried { work: self.work(), has_undo: true },
+            5 => Op::Sleep(self.rng.u64(..3)),
+            6 | 7 => Op::Take,
+            8 => Op::Call,
+            9 | 10 => Op::TryJoin(self.branch(depth), self.branch(depth)),
+            11 | 12 => Op::Select(self.branch(depth), self.branch(depth)),
+            13 => Op::Timeout(self.branch(depth)),
+            14 => Op::Unordered((0..3).map(|_| self.branch(depth)).collect()),
+            15 => Op::Buffered((0..3).map(|_| self.branch(depth)).collect()),
+            16 => Op::UndoByHand(self.branch(depth)),
+            _ => Op::Collect(self.branch(depth)),
         }
-        now
+    }
+
+    fn work(&mut self) -> Work {
+        match self.rng.u8(..10) {
+            0 | 1 => Work::Refused,
+            2 => Work::HangsOnce,
+            3..6 => Work::Flaky { ms: self.rng.u64(..3), failures: self.rng.u32(1..=ATTEMPTS) },
+            _ => Work::Flaky { ms: self.rng.u64(..6), failures: 0 },
+        }
     }
 }

@@ -10,6 +10,7 @@ use meshwork::{Client, JobId, Mesh, SendSignal};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::{Prune, StoreResult};
 
+use super::ledger::Account;
 use super::program::{Label, Mix};
 
 #[derive(Clone, Debug)]
@@ -30,6 +31,9 @@ pub struct Family {
     /// The operations that have failed, and will not fail again.
     pub tripped: BTreeSet<Label>,
     pub needs_retry: bool,
+    /// The number of times that a handler of the family has started.
+    pub(super) starts: u64,
+    pub(super) account: Account,
 }
 
 #[derive(Default)]
@@ -43,9 +47,8 @@ pub struct State {
     /// The flows to rewind to the step [`QUOTE`].
     pub rewinds: BTreeSet<JobId>,
     pub mesh: Option<Mesh>,
-    /// The client that prunes the store, if there is one, and the `Mix` with which the store's
-    /// families were generated.
-    pub pruner: Option<(Client, Mix)>,
+    /// The client that prunes the store, if there is one.
+    pub pruner: Option<Client>,
     /// Whether a flow has run after another job of its family was pruned.
     pub has_met_pruning: bool,
     /// The number of jobs that were pruned.
@@ -56,12 +59,13 @@ pub struct State {
 pub struct World {
     /// The real duration of one unit of simulated time.
     pub tick: Duration,
+    pub mix: Mix,
     state: Arc<Mutex<State>>,
 }
 
 impl World {
-    pub fn new(tick: Duration) -> Self {
-        Self { tick, state: Arc::default() }
+    pub fn new(tick: Duration, mix: Mix) -> Self {
+        Self { tick, mix, state: Arc::default() }
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
@@ -76,6 +80,15 @@ impl World {
         let state = &mut *self.lock();
         let effect = Effect { name, at: state.now, path: path.into(), crashes: state.crashes };
         state.families.entry(seed).or_default().effects.push(effect);
+    }
+
+    /// Returns whether to inject the fault at `label`. Only the first call for each label returns
+    /// `true`.
+    pub(super) fn trips(&self, seed: u64, label: Label, needs_retry: bool) -> bool {
+        self.family(seed, |family| {
+            family.needs_retry |= needs_retry;
+            family.tripped.insert(label)
+        })
     }
 
     /// Sends the signals that are due, and returns `true` if any was accepted.
@@ -109,9 +122,9 @@ impl World {
 
     /// Prunes as if the retention period were zero. Does nothing without a pruner.
     pub async fn prune(&self) -> StoreResult<()> {
-        let Some((client, mix)) = self.lock().pruner.clone() else { return Ok(()) };
+        let Some(client) = self.lock().pruner.clone() else { return Ok(()) };
         // The other mixes have dead jobs that the operator must still retry or rewind.
-        let dead = matches!(mix, Mix::Smooth | Mix::Unruly).then_some(JobState::Dead);
+        let dead = matches!(self.mix, Mix::Smooth | Mix::Unruly).then_some(JobState::Dead);
         for state in [JobState::Succeeded, JobState::Cancelled].into_iter().chain(dead) {
             let prune = Prune { state, age: Duration::ZERO, max: PRUNE_MAX };
             let pruned = client.store().call(prune).await?;
@@ -123,7 +136,7 @@ impl World {
     /// Prunes while a job of the family `seed` runs, and records whether any job of that family has
     /// been deleted.
     pub async fn prune_during(&self, seed: u64) -> StoreResult<()> {
-        let Some((client, _)) = self.lock().pruner.clone() else { return Ok(()) };
+        let Some(client) = self.lock().pruner.clone() else { return Ok(()) };
         self.prune().await?;
         let jobs: Vec<_> = self.family(seed, |it| it.jobs.values().copied().collect());
         let has_lost_a_job = jobs.len() > client.lookup(jobs).await?.len();

@@ -1,6 +1,5 @@
 //! Counts the store requests that flows make. A shared store sends no hints, so every wait suspends
 //! its flow.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use meshwork_protocol::time::Instant;
 use meshwork_test_support::stores::spec;
 use meshwork_test_support::wait::eventually;
 
-use super::waits::{Flow, HOUR, Log, Paid, node, note};
+use super::fixtures::{Flow, HOUR, Handler, Log, Paid, node, note};
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -74,19 +73,18 @@ struct Rig {
     store: StoreHandle,
     ticket: Ticket<Flow>,
     counts: Arc<Counts>,
+    log: Log,
 }
 
 impl Rig {
-    async fn start<F>(flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<String, JobError>> + 'static,
-    {
+    async fn start(flow: impl Handler) -> Self {
         let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let counts = Arc::<Counts>::default();
         let meter = Meter(store.clone(), counts.clone()).start();
         (store.save_step, store.resume_flow) =
             (StoreRecipient::through(meter.clone()), StoreRecipient::through(meter));
-        let node = node("a", &Log::default(), flow).store(Store::shared(store.clone()));
+        let log = Log::default();
+        let node = node(&log, flow).store(Store::shared(store.clone()));
         let mesh = node
             .poll_interval(Duration::from_millis(10))
             .protocol_period(Duration::from_millis(20))
@@ -94,7 +92,7 @@ impl Rig {
             .await
             .unwrap();
         let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
-        Self { mesh, store, ticket, counts }
+        Self { mesh, store, ticket, counts, log }
     }
 
     async fn suspended_after(&self, wakes: usize) {
@@ -116,9 +114,9 @@ impl Rig {
 #[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
     for length in [25, 100] {
-        let rig = Rig::start(move |cx| async move {
+        let rig = Rig::start(async move |cx: FlowContext, _| {
             for n in 0..length {
-                let paid = cx.receive::<Paid>(&n.to_string(), HOUR).await?;
+                let paid = cx.receive::<Paid>(n.to_string(), HOUR).await?;
                 assert_eq!(paid.unwrap().0, n as u64);
             }
             Ok(String::new())
@@ -137,36 +135,29 @@ async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
 #[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_number_of_parallel_branches() {
     for width in [25, 100] {
-        let ids = Log::default();
-        let log = ids.clone();
-        let rig = Rig::start(move |cx| {
-            let log = log.clone();
-            async move {
-                let branch = async |n: usize| {
-                    let child = cx
-                        .start_child(&format!("c{n}"), note("late").run_after(HOUR))
-                        .await
-                        .unwrap();
-                    log.add(&child.ticket().id().to_string());
-                    let _cancelled = cx.outcome(&format!("w{n}"), &child).await.unwrap();
-                };
-                // Poll the branches by hand, because a large `join_all` would delay each
-                // suspension.
-                let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
-                poll_fn(|task| {
-                    branches.retain_mut(|it| it.as_mut().poll(task).is_pending());
-                    if branches.is_empty() { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
-                })
-                .await
-            }
+        let rig = Rig::start(async move |cx: FlowContext, log: Log| {
+            let branch = async |n: usize| {
+                let child =
+                    cx.start_child(format!("c{n}"), note("late").run_after(HOUR)).await.unwrap();
+                log.add(&child.ticket().id().to_string());
+                let _cancelled = cx.outcome(format!("w{n}"), &child).await.unwrap();
+            };
+            // Poll the branches by hand, because a large `join_all` would delay each
+            // suspension.
+            let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
+            poll_fn(|task| {
+                branches.retain_mut(|it| it.as_mut().poll(task).is_pending());
+                if branches.is_empty() { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+            })
+            .await
         })
         .await;
         rig.suspended_after(0).await;
-        let mut children = ids.take();
+        let mut children = rig.log.take();
         fastrand::Rng::with_seed(1).shuffle(&mut children);
         for (n, child) in children.iter().enumerate() {
             rig.suspended_after(n).await;
-            ids.take();
+            rig.log.take();
             rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
         }
         // Each child costs one write for its step, three for polling its outcome, and up to two for
@@ -180,9 +171,9 @@ async fn reads_and_writes_grow_linearly_with_the_number_of_parallel_branches() {
 #[test_macros::actix]
 async fn reads_and_writes_grow_linearly_with_the_number_of_waits_for_one_signal_name() {
     for width in [25, 100] {
-        let rig = Rig::start(move |cx| async move {
+        let rig = Rig::start(async move |cx: FlowContext, _| {
             let branch = async |n: usize| {
-                assert!(cx.receive::<Paid>(&format!("w{n}"), HOUR).await.unwrap().is_some());
+                assert!(cx.receive::<Paid>(format!("w{n}"), HOUR).await.unwrap().is_some());
             };
             let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
             poll_fn(|task| {
@@ -208,34 +199,29 @@ async fn reads_and_writes_grow_linearly_with_the_number_of_waits_for_one_signal_
 #[test_macros::actix]
 async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_signal() {
     for width in [25, 100] {
-        let ids = Log::default();
-        let log = ids.clone();
-        let rig = Rig::start(move |cx| {
-            let log = log.clone();
-            async move {
-                let branch = async |n: usize| {
-                    let job = note("late").run_after(HOUR);
-                    let child = cx.start_child(&format!("c{n}"), job).await.unwrap();
-                    log.add(&child.ticket().id().to_string());
-                    let events = FirstOf::new().outcome(&child, |_| false).signal(|_: Paid| true);
-                    cx.first_of(&format!("w{n}"), events).await.unwrap()
-                };
-                let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
-                poll_fn(|task| {
-                    let mut is_paid = false;
-                    branches.retain_mut(|it| {
-                        let poll = it.as_mut().poll(task);
-                        is_paid |= poll == Poll::Ready(true);
-                        poll.is_pending()
-                    });
-                    if is_paid { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
-                })
-                .await
-            }
+        let rig = Rig::start(async move |cx: FlowContext, log: Log| {
+            let branch = async |n: usize| {
+                let job = note("late").run_after(HOUR);
+                let child = cx.start_child(format!("c{n}"), job).await.unwrap();
+                log.add(&child.ticket().id().to_string());
+                let events = FirstOf::new().outcome(&child, |_| false).signal(|_: Paid| true);
+                cx.first_of(format!("w{n}"), events).await.unwrap()
+            };
+            let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
+            poll_fn(|task| {
+                let mut is_paid = false;
+                branches.retain_mut(|it| {
+                    let poll = it.as_mut().poll(task);
+                    is_paid |= poll == Poll::Ready(true);
+                    poll.is_pending()
+                });
+                if is_paid { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+            })
+            .await
         })
         .await;
         rig.suspended_after(0).await;
-        for (n, child) in ids.take().iter().take(width / 2).enumerate() {
+        for (n, child) in rig.log.take().iter().take(width / 2).enumerate() {
             rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
             rig.suspended_after(n + 1).await;
         }
@@ -250,7 +236,7 @@ async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_sign
 
 #[test_macros::actix]
 async fn node_claims_a_child_job_while_saving_the_step_that_starts_it() {
-    let rig = Rig::start(|cx| async move {
+    let rig = Rig::start(async |cx: FlowContext, _| {
         let child = cx.start_child("child", note("soon")).await?;
         cx.outcome("outcome", &child).await?.into_result().map_err(JobError::permanent)
     });

@@ -7,7 +7,7 @@ use meshwork::testing::TestMesh;
 use meshwork_test_support::manual::assert_generated;
 
 use super::recipes::*;
-use crate::waits::Log;
+use crate::fixtures::Log;
 
 #[test]
 fn manual_shows_the_tested_recipes() {

@@ -3,9 +3,9 @@
 use std::future::pending;
 use std::time::Duration;
 
+use meshwork::Batch;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use serde::{Deserialize, Serialize};
 
 use super::fixtures::*;
 
@@ -24,8 +24,6 @@ async fn make(mistake: &str, cx: &FlowContext, job: &JobContext) {
             _ = cx.step("x", async move |_| Ok(step(&inner, "y").await.is_ok())).await;
         }
         "a spawned task" => _ = actix_rt::spawn(step(cx, "x")).await,
-        #[allow(deprecated, reason = "mixing the contexts is the mistake")]
-        "uses a JobContext" => _ = job.step("x", async { Ok(()) }).await,
         "emitted output outside" => _ = job.emit("loose").await,
         "unique key" => _ = cx.start_child("x", note("child").unique("k")).await,
         "another job type" => _ = cx.continue_with(&Note(String::new())).await,
@@ -50,7 +48,6 @@ async fn mistake_halts_a_flow_without_compensations_until_it_is_fixed() {
         "needs Data<u8>",
         "inside another step",
         "a spawned task",
-        "uses a JobContext",
         "emitted output outside",
         "unique key",
         "another job type",
@@ -79,13 +76,6 @@ async fn mistake_halts_a_flow_without_compensations_until_it_is_fixed() {
         assert_eq!(retry(&test, &flow).await, "x", "{mistake}");
         assert_eq!(log.take(), ["failed", "before", "fixed", "x"], "{mistake}");
     }
-}
-
-#[derive(Serialize, Deserialize)]
-struct PaidInWords(String);
-
-impl Signal for PaidInWords {
-    const NAME: &'static str = Paid::NAME;
 }
 
 #[test_macros::actix]
@@ -162,4 +152,86 @@ async fn blocking_handler_cannot_be_a_flow() {
     let node = Mesh::builder("a").job_blocking(|Flow, _: FlowContext| Ok(String::new()));
     let error = TestMesh::start(node).await.err().unwrap().to_string();
     assert!(error.contains("cannot take a FlowContext"), "{error}");
+}
+
+/// Pays, sleeps and ships. After the sleep, it makes the given mistake until the log contains
+/// `fixed`.
+async fn mistaken(mistake: &str, cx: FlowContext, log: Log) -> Returned {
+    let mistake = if log.count("deployed") > log.count("fixed") { mistake } else { "" };
+    assert_ne!(mistake, "panicked", "before any step");
+    cx.deadline(9 * HOUR).await?;
+    cx.compensate("refund", note("refund")).await?;
+    let is_paid = match mistake {
+        "cannot be decoded" => cx.step("card", async |_| Ok(0_u8)).await.is_ok(),
+        "both a step and a sleep" => cx.sleep("card", HOUR).await.is_ok(),
+        _ => step(&cx, "card").await.is_ok(),
+    };
+    if !is_paid {
+        step(&cx, "wallet").await?;
+    }
+    cx.sleep("nap", HOUR).await?;
+    let twin = || Enqueue::new(&Flow).tenant("acme").unique("k");
+    match mistake {
+        "becomes `None`" => _ = cx.step("lossy", async |_| Ok([Some(())])).await,
+        "bytes for steps" => _ = cx.step("large", async |_| Ok("x".repeat(5 << 20))).await,
+        "used twice" => _ = step(&cx, "card").await.map_err(JobError::permanent)?,
+        "serial key" => _ = cx.start_child("a", note("a").serial("s")).await,
+        "continue_with" => {
+            _ = cx.step("again", async move |step| Ok(step.job().enqueue(twin()).await?.id())).await
+        }
+        "as a duplicate" => {
+            let enqueue = async move |step: StepContext| {
+                Ok(step.job().enqueue_batch(Batch::new().with(twin())).await.map(drop)?)
+            };
+            _ = cx.step("again", enqueue).await;
+        }
+        "another job type" => _ = cx.continue_with(&Note(String::new())).await?,
+        "the job's result" => return Ok("x".repeat(5 << 20)),
+        _ => {}
+    }
+    cx.receive::<Paid>("paid", HOUR).await.map(|paid| format!("{paid:?}"))
+}
+
+#[test_macros::actix]
+async fn programming_error_halts_a_flow_until_a_manual_retry_or_cancellation() {
+    let mistakes = [
+        "panicked",
+        "cannot be decoded",
+        "both a step and a sleep",
+        "becomes `None`",
+        "bytes for steps",
+        "used twice",
+        "serial key",
+        "continue_with",
+        "as a duplicate",
+        "another job type",
+        "the job's result",
+    ];
+    for (mistake, is_retried) in
+        mistakes.map(|it| (it, true)).into_iter().chain([("panicked", false)])
+    {
+        let (test, ticket, log) =
+            start_keyed(async move |cx, log| mistaken(mistake, cx, log).await).await;
+        test.drain().await;
+        log.add("deployed");
+        test.advance(HOUR);
+        let drained = test.drain().await;
+        assert!(drained.halted.concat().contains(mistake), "{mistake}: {drained:?}");
+
+        test.advance(100_000 * HOUR);
+        test.mesh().enqueue(note("next").tenant("acme").serial("s")).await.unwrap();
+        let by_key = SendSignal::to_unique::<Flow>("k", &Paid(1)).tenant("acme");
+        assert_eq!(test.mesh().signal(by_key).await, Ok(ticket.id()));
+        assert_eq!(test.drain().await, Default::default());
+        log.add("fixed");
+        if is_retried {
+            assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+            assert_eq!(result(&test, &ticket).await, "Some(Paid(1))");
+            assert_eq!(log.take(), ["card", "deployed", "fixed", "next"]);
+        } else {
+            assert_eq!(test.mesh().cancel(&ticket).await, Ok(true));
+            test.drain().await;
+            assert_eq!(log.take(), ["card", "deployed", "fixed", "refund", "next"]);
+        }
+    }
 }

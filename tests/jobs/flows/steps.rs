@@ -1,5 +1,4 @@
 //! Tests steps and durable sleeps in a `TestMesh`, in a test context and on real nodes.
-#![allow(deprecated, reason = "tests the released steps of `JobContext`")]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,20 +6,21 @@ use std::time::Duration;
 use futures_util::future::{join3, try_join_all};
 use meshwork::MeshBuilder;
 use meshwork::admin::JobState;
+use meshwork::flows::Step;
 use meshwork::prelude::*;
 use meshwork::testing::{self, TestMesh};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+use super::fixtures::{Flow, HOUR, halt};
 
 type Failure = (&'static str, JobError);
 
 /// The steps that have run, and the one that fails next.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<(Vec<&'static str>, Option<Failure>)>>);
+struct Script(Arc<Mutex<(Vec<&'static str>, Option<Failure>)>>);
 
-impl Log {
+impl Script {
     async fn run(&self, step: &'static str) -> Result<usize, JobError> {
         tokio::task::yield_now().await;
         let (runs, failure) = &mut *self.0.lock().unwrap();
@@ -37,6 +37,10 @@ impl Log {
     }
 }
 
+fn scripted(cx: &FlowContext, name: &'static str) -> Step<usize> {
+    cx.step(name, async move |step| step.data::<Script>()?.run(name).await)
+}
+
 /// Charges, sleeps for this long, and ships.
 #[derive(Serialize, Deserialize)]
 struct Order(Duration);
@@ -46,19 +50,19 @@ impl Job for Order {
     type Output = (usize, usize);
 }
 
-async fn order(job: Order, cx: JobContext, log: Data<Log>) -> Result<(usize, usize), JobError> {
-    let charged = cx.step("charge", log.run("charge")).await?;
+async fn order(job: Order, cx: FlowContext) -> Result<(usize, usize), JobError> {
+    let charged = scripted(&cx, "charge").await?;
     cx.sleep("wait", job.0).await?;
-    Ok((charged, cx.step("ship", log.run("ship")).await?))
+    Ok((charged, scripted(&cx, "ship").await?))
 }
 
-fn node(name: &str, log: &Log) -> MeshBuilder {
+fn node(name: &str, log: &Script) -> MeshBuilder {
     Mesh::builder(name).data(log.clone()).job(order)
 }
 
 #[test_macros::actix]
 async fn finished_steps_and_sleeps_are_not_repeated() {
-    let log = Log::default();
+    let log = Script::default();
     let test = TestMesh::start(node("a", &log)).await.unwrap();
     let job = Enqueue::new(&Order(HOUR)).max_attempts(2).expires_in(HOUR / 4);
     let ticket = test.mesh().enqueue(job).await.unwrap();
@@ -82,7 +86,7 @@ async fn finished_steps_and_sleeps_are_not_repeated() {
 
 #[test_macros::actix]
 async fn a_manual_retry_keeps_the_steps_and_the_deadline_of_a_sleep() {
-    let log = Log::default();
+    let log = Script::default();
     let test = TestMesh::start(node("a", &log)).await.unwrap();
     let ticket = test.mesh().enqueue(Enqueue::new(&Order(HOUR))).await.unwrap();
     test.drain().await;
@@ -102,15 +106,15 @@ async fn a_manual_retry_keeps_the_steps_and_the_deadline_of_a_sleep() {
 
 #[test_macros::actix]
 async fn an_at_most_once_job_cannot_sleep() {
-    let test = TestMesh::start(node("a", &Log::default())).await.unwrap();
+    let test = TestMesh::start(node("a", &Script::default())).await.unwrap();
     test.mesh().enqueue(Enqueue::new(&Order(HOUR)).at_most_once()).await.unwrap();
-    let dead = test.drain().await.dead;
-    assert!(dead[0].contains("which an at-most-once job cannot have"), "{dead:?}");
+    let error = halt(&test).await;
+    assert!(error.contains("which an at-most-once job cannot have"), "{error}");
 }
 
 #[test_macros::actix]
 async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
-    let log = Log::default();
+    let log = Script::default();
     let cx = testing::context().data(log.clone()).build();
     let snooze = testing::run(order, &Order(HOUR), &cx).await.unwrap_err();
     assert_eq!((snooze.is_snooze(), snooze.delay()), (true, Some(HOUR)));
@@ -122,37 +126,22 @@ async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
 }
 
 #[test_macros::actix]
-async fn misusing_a_step_returns_a_permanent_error_that_names_the_step() {
-    fn assert_refused<T: std::fmt::Debug>(returned: Result<T, JobError>, text: &str) {
-        let error = returned.unwrap_err();
-        assert!(error.is_permanent() && error.message().contains(text), "{error:?}");
-    }
-    let cx = testing::context().step("old", &"text").build();
-    let one = || async { Ok(1_u8) };
-    assert_refused(cx.step("old", one()).await, "step `old` cannot be decoded as u8");
-    assert_refused(cx.step("", one()).await, "the step name \"\" is invalid; use 1 to 128 bytes");
-    assert_refused(cx.step("nan", async { Ok(f64::NAN) }).await, "`nan` cannot be read back");
-    let large = cx.step("large", async { Ok("x".repeat(4 << 20)) }).await.map(drop);
-    assert_refused(large, "`large` is 4194306 bytes as JSON, but only 4194298");
-    assert_eq!(cx.step("nan", one()).await, Ok(1), "a failed step frees its name");
-    assert_refused(cx.clone().sleep("nan", HOUR).await, "`nan` is used twice");
-    for n in 2..1_024 {
-        cx.step(&n.to_string(), one()).await.unwrap();
-    }
-    assert_refused(cx.step("last", one()).await, "`last` exceeds the limit of 1024 steps");
-}
-
-#[test_macros::actix]
 async fn step_result_passes_through_json_even_on_the_first_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Cached {
         #[serde(skip)]
         skipped: u8,
     }
-    let cx = testing::context().build();
-    assert_eq!(cx.step("cached", async { Ok(Cached { skipped: 7 }) }).await.unwrap().skipped, 0);
-    let lossy = cx.step("lossy", async { Ok(Some(None::<u8>)) }).await.unwrap_err();
-    assert!(lossy.is_permanent() && lossy.message().contains("becomes `None`"), "{lossy}");
+    let flow = async |Flow, cx: FlowContext| {
+        Ok(cx.step("cached", async |_| Ok(Cached { skipped: 7 })).await?.skipped.to_string())
+    };
+    assert_eq!(testing::run(flow, &Flow, &testing::context().build()).await.unwrap(), "0");
+    let cx = testing::context().step("cached", &"text").build();
+    let error = testing::run(flow, &Flow, &cx).await.unwrap_err();
+    assert!(
+        error.is_permanent() && error.message().contains("step `cached` cannot be decoded as"),
+        "{error}"
+    );
 }
 
 /// A way to call `sleep` other than directly propagating its error with `?`.
@@ -160,9 +149,7 @@ async fn step_result_passes_through_json_even_on_the_first_attempt() {
 enum Nap {
     Ignored,
     Wrapped,
-    InStep,
     BesideSteps,
-    InTask,
 }
 
 impl Job for Nap {
@@ -170,33 +157,25 @@ impl Job for Nap {
     type Output = usize;
 }
 
-async fn nap(how: Nap, cx: JobContext, log: Data<Log>) -> Result<usize, JobError> {
+async fn nap(how: Nap, cx: FlowContext) -> Result<usize, JobError> {
     match how {
         Nap::Ignored => _ = cx.sleep("nap", HOUR).await,
         Nap::Wrapped => cx.sleep("nap", HOUR).await.map_err(JobError::permanent)?,
-        Nap::InStep => _ = cx.step("outer", cx.step("inner", cx.sleep("nap", HOUR))).await,
         Nap::BesideSteps => {
             let steps = async {
-                cx.step("a", log.run("a")).await?;
-                cx.step("b", log.run("b")).await
+                scripted(&cx, "a").await?;
+                scripted(&cx, "b").await
             };
             _ = join3(cx.sleep("longer", 2 * HOUR), cx.sleep("nap", HOUR), steps).await;
         }
-        Nap::InTask => {
-            let task = tokio::spawn(async move {
-                _ = cx.sleep("nap", HOUR).await;
-                cx.step("after", log.run("after")).await
-            });
-            return Ok(task.await?.unwrap_or_default());
-        }
     }
-    log.run("after").await
+    scripted(&cx, "after").await
 }
 
 #[test_macros::actix]
 async fn sleep_suspends_the_job_even_if_the_handler_ignores_or_wraps_the_error() {
-    for how in [Nap::Ignored, Nap::Wrapped, Nap::InStep, Nap::BesideSteps, Nap::InTask] {
-        let log = Log::default();
+    for how in [Nap::Ignored, Nap::Wrapped, Nap::BesideSteps] {
+        let log = Script::default();
         let test = TestMesh::start(node("a", &log).job(nap)).await.unwrap();
         test.mesh().enqueue(Enqueue::new(&how).max_attempts(1)).await.unwrap();
         assert_eq!(test.drain().await.snoozed, ["sleeping in the step `nap`"], "{how:?}");
@@ -209,45 +188,42 @@ async fn sleep_suspends_the_job_even_if_the_handler_ignores_or_wraps_the_error()
     }
 }
 
-async fn stuck(Order(length): Order, cx: JobContext) -> Result<(usize, usize), JobError> {
-    tokio::select! {
-        biased;
-        never = cx.step("stuck", std::future::pending()) => never,
-        slept = cx.sleep("nap", length) => slept.map(|()| (0, 0)),
-    }
-}
-
-#[test_macros::actix]
-async fn sleeping_job_loses_no_attempt_if_a_concurrent_step_times_out() {
-    let test = TestMesh::start(Mesh::builder("a").job(stuck)).await.unwrap();
-    let job = Enqueue::new(&Order(HOUR)).max_attempts(1).timeout(Duration::from_secs(3));
-    test.mesh().enqueue(job).await.unwrap();
-    assert_eq!(test.drain().await.snoozed, ["sleeping in the step `nap`"]);
-}
-
 #[tokio::test(start_paused = true)]
 async fn sleep_elapses_in_memory_while_another_step_runs() {
-    for length in [HOUR, Duration::from_secs(10)] {
+    async fn flow(Order(length): Order, cx: FlowContext) -> Result<(usize, usize), JobError> {
         let began = tokio::time::Instant::now();
-        let returned = testing::run(stuck, &Order(length), &testing::context().build()).await;
-        assert_eq!((returned, began.elapsed().as_secs()), (Ok((0, 0)), length.as_secs()));
+        let seconds = || began.elapsed().as_secs() as usize;
+        let slow = cx.step("slow", async move |_| {
+            tokio::time::sleep(2 * length).await;
+            Ok(())
+        });
+        let nap = async { cx.sleep("nap", length).await.map(|()| seconds()) };
+        Ok((tokio::try_join!(slow.no_timeout(), nap)?.1, seconds()))
+    }
+    for seconds in [3_600, 10] {
+        let order = Order(Duration::from_secs(seconds as u64));
+        let returned = testing::run(flow, &order, &testing::context().build()).await;
+        assert_eq!(returned, Ok((seconds, 2 * seconds)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn race_has_same_winner_on_replay() {
-    async fn racing(Order(length): Order, cx: JobContext) -> Result<(usize, usize), JobError> {
+async fn select_has_same_winner_on_replay() {
+    async fn racing(Order(length): Order, cx: FlowContext) -> Result<(usize, usize), JobError> {
         let timeout = async { cx.sleep("timeout", HOUR).await.map(|()| (0, 0)) };
-        let work = cx.step("work", async {
+        let work = cx.step("work", async move |_| {
             tokio::time::sleep(length).await;
             Ok((1, 1))
         });
-        cx.race("race", timeout, work).await
+        tokio::select! {
+            result = timeout => result,
+            result = work.no_timeout() => result,
+        }
     }
     for (length, winner) in [(HOUR / 2, (1, 1)), (2 * HOUR, (0, 0))] {
         let cx = testing::context().build();
         assert_eq!(testing::run(racing, &Order(length), &cx).await, Ok(winner));
-        // On this replay both branches could finish immediately, so only the stored result can
+        // On this replay both branches could finish immediately, so only the stored order can
         // decide the winner.
         assert_eq!(testing::run(racing, &Order(Duration::ZERO), &cx).await, Ok(winner));
     }
@@ -255,12 +231,16 @@ async fn race_has_same_winner_on_replay() {
 
 #[test_macros::actix]
 async fn the_last_progress_before_a_sleep_or_a_snooze_is_stored() {
-    async fn report(Order(length): Order, cx: JobContext) -> Result<(usize, usize), JobError> {
-        cx.progress(1, 3, "charging");
-        cx.step("charge", async { Ok(()) }).await?;
-        cx.progress(2, 3, "waiting");
+    async fn report(Order(length): Order, cx: FlowContext) -> Result<(usize, usize), JobError> {
+        for (done, note) in [(1, "charging"), (2, "waiting")] {
+            cx.step(note, async move |step| {
+                step.progress(done, 3, note);
+                Ok(())
+            })
+            .await?;
+        }
         cx.sleep("nap", length).await?;
-        Err(JobError::snooze(HOUR, "later"))
+        cx.step("poll", async |_| Err(JobError::snooze(HOUR, "later"))).await
     }
     let mesh = Mesh::builder("a").job(report).start().await.unwrap();
     for length in [HOUR, Duration::ZERO, HOUR] {
@@ -282,13 +262,13 @@ impl Job for Spread {
 
 #[test_macros::actix]
 async fn concurrent_steps_are_stored_and_resumed() {
-    async fn spread(_: Spread, cx: JobContext, log: Data<Log>) -> Result<Vec<usize>, JobError> {
-        let results =
-            try_join_all(["a", "b", "c"].map(|name| cx.step(name, log.run(name)))).await?;
-        log.run("end").await?;
+    async fn spread(_: Spread, cx: FlowContext) -> Result<Vec<usize>, JobError> {
+        let results = try_join_all(["a", "b", "c"].map(|name| scripted(&cx, name))).await?;
+        cx.sleep("replay", Duration::from_millis(20)).await?;
+        scripted(&cx, "end").await?;
         Ok(results)
     }
-    let log = Log::default();
+    let log = Script::default();
     log.fail("end", JobError::retry_after(Duration::ZERO, "again"));
     let mesh = node("a", &log).job(spread).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
@@ -299,7 +279,7 @@ async fn concurrent_steps_are_stored_and_resumed() {
 
 #[test_macros::actix]
 async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
-    let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
+    let (folder, log) = (tempfile::tempdir().unwrap(), Script::default());
     let start = async |name| {
         let store = Store::sqlite(folder.path().join("jobs.db"));
         node(name, &log).store(store).slots(1).start().await.unwrap()
@@ -325,8 +305,8 @@ async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
 #[cfg(feature = "postgres")]
 #[test_macros::actix]
 async fn user_managed_step_transaction_requires_postgres_or_a_test_mesh() {
-    async fn own(_: Spread, cx: JobContext) -> Result<Vec<usize>, JobError> {
-        cx.step_in_own_transaction("own", async |step| step.statement(&vec![7])).await
+    async fn own(_: Spread, cx: FlowContext) -> Result<Vec<usize>, JobError> {
+        cx.step_in_own_transaction("own", async |_, recorder| recorder.statement(&vec![7])).await
     }
     let test = TestMesh::start(Mesh::builder("a").job(own)).await.unwrap();
     let ticket = test.mesh().enqueue(Enqueue::new(&Spread)).await.unwrap();
@@ -335,7 +315,9 @@ async fn user_managed_step_transaction_requires_postgres_or_a_test_mesh() {
 
     let mesh = Mesh::builder("b").job(own).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
-    let Ok(Outcome::Failed { error, .. }) = mesh.outcome(&ticket).await else { panic!() };
+    let row = async || mesh.lookup(vec![ticket.id()]).await.unwrap().remove(0);
+    eventually("the flow halts", async || row().await.state == JobState::Failed).await;
+    let error = row().await.last_error.unwrap();
     assert!(error.contains("the node's store is not PostgreSQL"), "{error}");
     mesh.shutdown(Duration::from_secs(5)).await;
 }

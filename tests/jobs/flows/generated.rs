@@ -1,5 +1,5 @@
-//! Runs generated flows through `JobContext`, and compares their side effects with those of a
-//! reference implementation that never suspends.
+//! Runs generated flows, and compares their side effects with those of a reference that never
+//! suspends, or with the rules of flows.
 //!
 //! `MESHWORK_FLOWS=FIRST..END` chooses the seeds.
 
@@ -12,10 +12,11 @@ use meshwork::{Limit, MeshBuilder};
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::generated::handler::node;
 use meshwork_test_support::generated::harness::{
-    HOUR, assert_all, check_with_pruning, check_with_restarts, difference, enqueue, is_over,
-    same_effects, seeds,
+    HOUR, assert_all, assert_rules, check_with_pruning, check_with_restarts, difference, enqueue,
+    is_over, same_effects, seeds,
 };
-use meshwork_test_support::generated::program::{Mix, Op, Program, Reference};
+use meshwork_test_support::generated::program::{Mix, Op, Program};
+use meshwork_test_support::generated::reference::Reference;
 use meshwork_test_support::generated::world::{Effect, World};
 
 /// Whether finished jobs are kept or pruned.
@@ -28,14 +29,23 @@ enum History {
 /// Runs one generated flow family per seed on a simulated clock. A simulated operator acts after
 /// each hour.
 async fn simulate(seeds: Range<u64>, mix: Mix, history: History) -> World {
-    let world = World::new(HOUR);
-    let test = TestMesh::start(node(&world)).await.unwrap();
+    simulate_with(seeds, mix, history, |test| test).await.0
+}
+
+async fn simulate_with(
+    seeds: Range<u64>,
+    mix: Mix,
+    history: History,
+    configure: fn(TestMesh) -> TestMesh,
+) -> (World, TestMesh) {
+    let world = World::new(HOUR, mix);
+    let test = configure(TestMesh::start(node(&world)).await.unwrap());
     world.lock().mesh = Some(test.mesh().clone());
     if history == History::Pruned {
         let client = test.client().await;
-        world.lock().pruner = Some((client, mix));
+        world.lock().pruner = Some(client);
     }
-    enqueue(test.mesh(), seeds.clone(), mix).await;
+    enqueue(&world, test.mesh(), seeds.clone()).await;
     for hour in 0..100 {
         world.lock().now = hour;
         test.drain().await;
@@ -53,7 +63,7 @@ async fn simulate(seeds: Range<u64>, mix: Mix, history: History) -> World {
     }
     world.lock().mesh = None;
     world.stop_pruning();
-    world
+    (world, test)
 }
 
 fn same_effects_and_times(program: &Program, effects: &[Effect]) -> Option<String> {
@@ -64,19 +74,19 @@ fn same_effects_and_times(program: &Program, effects: &[Effect]) -> Option<Strin
 #[test_macros::actix]
 async fn suspending_a_flow_changes_neither_its_side_effects_nor_their_times() {
     let world = simulate(seeds(70), Mix::Smooth, History::Kept).await;
-    assert_all(&world, seeds(70), Mix::Smooth, same_effects_and_times);
+    assert_all(&world, seeds(70), same_effects_and_times);
 }
 
 #[test_macros::actix]
-async fn failed_attempts_and_halts_do_not_change_the_side_effects_of_a_flow() {
+async fn failed_tries_and_halts_do_not_change_the_side_effects_of_a_flow() {
     let world = simulate(seeds(70), Mix::Faulty, History::Kept).await;
-    assert_all(&world, seeds(70), Mix::Faulty, same_effects);
+    assert_all(&world, seeds(70), same_effects);
 }
 
 #[test_macros::actix]
 async fn flow_family_completes_when_retried_after_an_outage() {
     let world = simulate(seeds(70), Mix::Outages, History::Kept).await;
-    assert_all(&world, seeds(70), Mix::Outages, same_effects);
+    assert_all(&world, seeds(70), same_effects);
 }
 
 /// Returns the labels of the operations that register a compensation, excluding those in child
@@ -84,7 +94,6 @@ async fn flow_family_completes_when_retried_after_an_outage() {
 fn undoable(ops: &[(u32, Op)]) -> Vec<u32> {
     let labels = |(label, op): &(u32, Op)| match op {
         Op::Compensate | Op::WithUndo => vec![*label],
-        Op::Nested(ops) => undoable(ops),
         Op::Join(_, branches) => branches.iter().flat_map(|ops| undoable(ops)).collect(),
         _ => Vec::new(),
     };
@@ -139,13 +148,13 @@ async fn operate_randomly(world: &World, mesh: &Mesh, seeds: Range<u64>) {
 #[test_macros::actix]
 async fn flow_family_is_fully_compensated_despite_random_operator_actions() {
     let world = simulate(seeds(120), Mix::Unruly, History::Kept).await;
-    assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
+    assert_all(&world, seeds(120), undone_as_a_whole);
 }
 
 #[test_macros::actix]
 async fn flow_family_is_fully_compensated_despite_pruning() {
     let world = simulate(seeds(60), Mix::Unruly, History::Pruned).await;
-    assert_all(&world, seeds(60), Mix::Unruly, undone_as_a_whole);
+    assert_all(&world, seeds(60), undone_as_a_whole);
 }
 
 #[test_macros::actix]
@@ -153,7 +162,7 @@ async fn pruning_finished_jobs_does_not_change_the_side_effects_of_a_flow() {
     for mix in [Mix::Smooth, Mix::Faulty, Mix::Outages] {
         let world = simulate(seeds(30), mix, History::Pruned).await;
         let check = if mix == Mix::Smooth { same_effects_and_times } else { same_effects };
-        assert_all(&world, seeds(30), mix, check);
+        assert_all(&world, seeds(30), check);
     }
 }
 
@@ -166,7 +175,7 @@ async fn pruning_between_crashes_does_not_change_the_side_effects_of_a_flow() {
 async fn run_with_restarts(drains: bool, configure: fn(MeshBuilder) -> MeshBuilder) {
     let folder = folder_in_memory();
     let configure = |node| configure(node).store(Store::sqlite(folder.path().join("db")));
-    check_with_restarts(seeds(30), drains, configure).await;
+    check_with_restarts(seeds(30), Mix::Faulty, drains, configure).await;
 }
 
 #[test_macros::actix]
@@ -177,6 +186,28 @@ async fn draining_a_node_repeats_no_side_effect_of_a_flow() {
 #[test_macros::actix]
 async fn an_aborted_node_repeats_only_the_steps_that_it_had_begun() {
     run_with_restarts(false, |node| node.slots(4)).await;
+}
+
+#[test_macros::actix]
+async fn generated_flows_keep_the_rules() {
+    let (world, test) = simulate_with(seeds(30), Mix::Racing, History::Kept, |test| test).await;
+    assert_rules(&world, test.mesh(), seeds(30)).await;
+}
+
+#[test_macros::actix]
+async fn generated_flows_keep_the_rules_when_replayed_after_every_step() {
+    let (world, test) =
+        simulate_with(seeds(30), Mix::Racing, History::Kept, TestMesh::replay_every_step).await;
+    assert_rules(&world, test.mesh(), seeds(30)).await;
+}
+
+#[test_macros::actix]
+async fn generated_flows_keep_the_rules_across_drains_and_crashes() {
+    for drains in [true, false] {
+        let folder = folder_in_memory();
+        let configure = |node: MeshBuilder| node.store(Store::sqlite(folder.path().join("db")));
+        check_with_restarts(seeds(40), Mix::Racing, drains, configure).await;
+    }
 }
 
 /// A flow under a limit is never resident (kept in memory while it waits).

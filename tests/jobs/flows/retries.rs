@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use futures_util::future::join_all;
 use meshwork::admin::JobState;
 use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
-use meshwork::testing;
+use meshwork::testing::{self, TestMesh};
 use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
@@ -197,4 +198,68 @@ async fn each_retry_is_counted_once_whatever_runs_beside_it() {
     .await;
     mesh.shutdown(HOUR).await;
     assert_eq!(mesh.metrics().jobs_retried, 3);
+}
+
+#[test_macros::actix]
+async fn attempt_limit_applies_to_each_step_separately() {
+    let (test, flow, log) = start(async |cx: FlowContext, _| {
+        for (name, failures) in [("a", 2), ("b", 2), ("c", 2), ("d", 3)] {
+            flaky(&cx, name, failures).await?;
+        }
+        Ok(String::new())
+    })
+    .await;
+    assert_eq!(finish(&test, &flow).await, "dead: unavailable (attempt 3 of 3)");
+    assert_eq!(log.take().concat(), "aaabbbcccddd");
+}
+
+#[test_macros::actix]
+async fn steps_of_many_branches_do_not_share_their_attempts() {
+    let log = Log::default();
+    let node = node(&log, async |cx: FlowContext, _| {
+        let cx = &cx;
+        let branches = (0..8).map(|nth| async move {
+            cx.sleep(format!("nap {nth}"), HOUR * nth).await?;
+            let is_down = async move |step: StepContext| {
+                if step.attempt() == 1 { Err(JobError::retry("down")) } else { Ok(nth) }
+            };
+            cx.step(format!("call {nth}"), is_down).await
+        });
+        let sum: Result<u32, _> = join_all(branches).await.into_iter().sum();
+        sum.map(|sum| sum.to_string())
+    });
+    let test = TestMesh::start(node).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow).max_attempts(2)).await.unwrap();
+    for _ in 0..9 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    assert_eq!(result(&test, &ticket).await, "28");
+}
+
+#[test_macros::actix]
+async fn failed_step_is_not_retried_once_its_fallback_step_has_started() {
+    for (panics, is_joined) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (test, ticket, log) = start_keyed(async move |cx: FlowContext, log: Log| {
+            let card = flaky(&cx, "card", 1);
+            if is_joined {
+                drop(tokio::join!(cx.sleep("nap", HOUR), card));
+            } else {
+                drop(card.await);
+            }
+            if log.add("between") == 2 {
+                assert!(!panics, "a bug");
+                return Err(JobError::retry("no connection"));
+            }
+            flaky(&cx, "wallet", 1).await
+        })
+        .await;
+        for _ in 0..4 {
+            test.drain().await;
+            test.advance(HOUR);
+            test.mesh().retry(&ticket).await.unwrap();
+        }
+        assert_eq!(result(&test, &ticket).await, "wallet");
+        assert_eq!((log.count("card"), log.count("wallet")), (1, 2), "{panics} {is_joined}");
+    }
 }

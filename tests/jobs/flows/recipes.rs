@@ -7,7 +7,7 @@ use meshwork::prelude::*;
 use meshwork::{JobId, MeshBuilder, SignalError, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::waits::Log;
+use crate::fixtures::Log;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const DAY: Duration = Duration::from_secs(86_400);

@@ -4,21 +4,15 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::select;
+use futures_util::future::{select, try_join_all};
 use meshwork::prelude::*;
+use meshwork::testing;
 use meshwork_test_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use super::fixtures::*;
-use crate::waits::shared_store;
 
 const MOMENT: Duration = Duration::from_millis(50);
-
-async fn until(step: &StepContext, line: &str) {
-    while step.data::<Log>().unwrap().count(line) == 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
-}
 
 #[test_macros::actix]
 async fn running_step_finishes_and_is_undone_if_a_concurrent_step_fails_or_panics() {
@@ -160,5 +154,54 @@ async fn interrupted_try_of_a_dropped_step_runs_again_and_is_undone() {
             mesh.shutdown(Duration::ZERO).await;
         }
         assert_eq!(["asked", "booked", "undone"].map(|it| log.count(it)), [2, 1, 1]);
+    }
+}
+
+#[test_macros::actix]
+async fn replay_does_not_run_the_dropped_branch_of_a_failed_join() {
+    let (test, ticket, log) = start_keyed(async |cx: FlowContext, _| {
+        let late = async {
+            cx.sleep("later", 2 * HOUR).await?;
+            step(&cx, "late").await
+        };
+        let refused = async {
+            cx.sleep("soon", HOUR).await?;
+            cx.step("check", async |_| Err::<(), _>(JobError::permanent("refused"))).await
+        };
+        let error = futures_util::future::try_join(late, refused).await.unwrap_err();
+        cx.sleep("nap", 3 * HOUR).await.map(|()| error.to_string())
+    })
+    .await;
+    for _ in 0..4 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    assert_eq!((result(&test, &ticket).await, log.take()), ("refused".into(), vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn flow_drops_a_branch_that_waits_too_long_outside_a_step() {
+    async fn joined(Note(how): Note, cx: FlowContext, job: JobContext) -> Result<String, JobError> {
+        let other = async {
+            match &*how {
+                "timer" => sleep(HOUR).await,
+                _ => job.shutting_down().await,
+            }
+        };
+        let cx = &cx;
+        let naps = (0..if how == "wide" { 40 } else { 1 })
+            .map(|nth| async move { cx.sleep(nth.to_string(), HOUR).await });
+        tokio::join!(try_join_all(naps), other).0.map(|_| String::new())
+    }
+    let expected = [
+        ("shutdown", 0, ""),
+        ("timer", 30, "; a branch that awaited something outside a step was dropped"),
+        ("wide", 0, "; anything that its join awaited outside a step was dropped"),
+    ];
+    for (how, seconds, remark) in expected {
+        let (began, cx) = (tokio::time::Instant::now(), testing::context().build());
+        let snooze = testing::run(joined, &Note(how.into()), &cx).await.unwrap_err();
+        assert_eq!(snooze.message(), format!("sleeping in the step `0`{remark}"));
+        assert_eq!(began.elapsed().as_secs(), seconds, "{how}");
     }
 }

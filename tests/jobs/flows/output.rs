@@ -1,0 +1,111 @@
+//! Tests what retries, rewinds and new runs do to the output of a flow.
+
+use futures_util::StreamExt;
+use meshwork::flows::Step;
+use meshwork::live::OutputUpdate;
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork_protocol::output::bounds::OUTPUT_BYTES_MAX;
+use meshwork_protocol::output::writer::ITEM_BYTES_MAX;
+
+use super::fixtures::*;
+use crate::output::words;
+
+fn emit(cx: &FlowContext, name: &str, item: usize) -> Step<()> {
+    cx.step(name, async move |step| step.emit(&item).await)
+}
+
+#[test_macros::actix]
+async fn retry_replaces_only_the_output_of_the_failed_step() {
+    async fn flow(cx: FlowContext, _: Log) -> Returned {
+        emit(&cx, "first", 0).await?;
+        emit(&cx, "plan", 1).await?;
+        let draft = async |step: StepContext| {
+            let (output, attempt) = (step.emitter(), step.attempt());
+            actix_rt::spawn(async move { output.emit(&attempt).await }).await.unwrap()?;
+            if attempt == 1 { Err(JobError::retry("cut off")) } else { Ok(()) }
+        };
+        cx.step("draft", draft).await?;
+        cx.sleep("nap", HOUR).await?;
+        emit(&cx, "last", 3).await.map(|()| "done".into())
+    }
+
+    let test = TestMesh::start(node(&Log::default(), flow)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+    let live = actix_rt::spawn(words(test.mesh().output(&ticket, 0)));
+    for _ in 0..3 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    let all = ["first:0", "plan:1", "draft:1", "draft<2", "draft:2", "last:3", "done"];
+    assert_eq!(live.await.unwrap(), all.join(" "));
+    let client = test.client().await;
+    for from in 0..7_u8 {
+        assert_eq!(
+            words(client.output(&ticket, from.into())).await,
+            all[usize::from(from)..].join(" ")
+        );
+    }
+    let second = client.output::<usize, _>(&ticket, 4).next().await;
+    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if it.attempt == 2));
+    let mistyped: Vec<_> = client.output::<bool, _>(&ticket, 5).collect().await;
+    assert!(matches!(
+        mistyped[..],
+        [Err(OutcomeError::ItemNotDecoded(5, _)), Ok(OutputUpdate::Finished(_))]
+    ));
+}
+
+#[test_macros::actix]
+async fn rewind_withdraws_only_the_output_of_discarded_steps() {
+    let (test, ticket, _) = start_keyed(async |cx: FlowContext, log: Log| {
+        let nth = log.add("ran");
+        emit(&cx, "kept", nth).await?;
+        if nth == 1 {
+            emit(&cx, "gone", nth).await?;
+            emit(&cx, "too", nth).await?;
+            cx.sleep("nap", HOUR).await?;
+        }
+        if nth == 2 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
+    })
+    .await;
+    test.drain().await;
+    test.mesh().rewind(&ticket, "gone").await.unwrap();
+    assert_eq!(result(&test, &ticket).await, "done");
+    assert_eq!(
+        words(test.mesh().output(&ticket, 0)).await,
+        "kept:1 gone:1 too:1 gone<1 too<2 kept:3 done"
+    );
+}
+
+#[test_macros::actix]
+async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
+    let (test, ticket, _) = start_keyed(async |cx: FlowContext, _| {
+        let is_first = run(&cx).await? == 1;
+        cx.step("emit", async move |step| {
+            let item = "x".repeat(ITEM_BYTES_MAX - 2);
+            if !is_first {
+                step.emit(&item).await?;
+                return step.emit(&item).await;
+            }
+            for _ in (0..=OUTPUT_BYTES_MAX).step_by(ITEM_BYTES_MAX) {
+                if step.emit(&item).await.is_err() {
+                    break;
+                }
+            }
+            let error = step.emit(&item).await.unwrap_err();
+            assert!(
+                error.is_permanent() && error.message().contains(&OUTPUT_BYTES_MAX.to_string())
+            );
+            Ok(())
+        })
+        .await?;
+        if !is_first {
+            return Ok("done".into());
+        }
+        cx.continue_with(&Flow).await
+    })
+    .await;
+    assert_eq!(result(&test, &ticket).await, "done");
+    let first = test.mesh().output::<String, _>(&ticket, 0).next().await;
+    assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
+}
