@@ -56,7 +56,7 @@ async fn count_words(
 
 #[post("/words")]
 async fn words(mesh: web::Data<Mesh>, job: web::Json<CountWords>) -> HttpResponse {
-    let ticket = match mesh.enqueue(Enqueue::new(&*job)).await {
+    let ticket = match mesh.enqueue(&*job).await {
         Ok(ticket) => ticket,
         Err(error) if error.is_retryable() => {
             return HttpResponse::ServiceUnavailable().body(error.to_string());

@@ -98,7 +98,7 @@ async fn main() -> anyhow::Result<()> {
     let shop = Client::connect(Store::sqlite(folder.path().join("jobs.db"))).await?;
     let mut workers = vec![Worker::start("a", folder.path())?, Worker::start("b", folder.path())?];
     for order in 0..ORDERS {
-        let ticket = shop.enqueue(Enqueue::new(&Order(order))).await?;
+        let ticket = shop.enqueue(Order(order)).await?;
         sleep(Duration::from_millis(50)).await;
         // The provider sends most webhooks twice, and some never.
         for _ in (0..2).filter(|_| order % 7 != 3) {

@@ -2,10 +2,10 @@
 //!
 //! | To | Call | It returns |
 //! |---|---|---|
-//! | Find jobs | [`Mesh::search`](crate::Mesh::search) | pages of [`FoundJob`] |
-//! | Read everything about one job | [`Mesh::job_details`](crate::Mesh::job_details) | [`JobDetails`] |
-//! | Check the states of many known ids | [`Mesh::lookup`](crate::Mesh::lookup) | a [`JobRow`] each |
-//! | See the backlog | [`Mesh::queues`](crate::Mesh::queues) | a [`QueueStatus`] each |
+//! | Find jobs | [`Mesh::search`](crate::MeshHandle::search) | pages of [`FoundJob`] |
+//! | Read everything about one job | [`Mesh::job_details`](crate::MeshHandle::job_details) | [`JobDetails`] |
+//! | Check the states of many known ids | [`Mesh::lookup`](crate::MeshHandle::lookup) | a [`JobRow`] each |
+//! | See the backlog | [`Mesh::queues`](crate::MeshHandle::queues) | a [`QueueStatus`] each |
 //!
 //! A [`Client`](crate::Client) has the same methods. [`JobStatus`] is the status that searches and the
 //! dashboard use, and [`JobState`] is the coarser state in the store.

@@ -25,7 +25,7 @@
 //! #[actix::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let mesh = Mesh::builder("worker-1").job(add).start().await?;
-//!     let ticket = mesh.enqueue(Enqueue::new(&Add(2, 3))).await?;
+//!     let ticket = mesh.enqueue(Add(2, 3)).await?;
 //!     assert_eq!(mesh.outcome(&ticket).await?, Outcome::Succeeded(5));
 //!     mesh.shutdown(std::time::Duration::from_secs(5)).await;
 //!     Ok(())
@@ -77,7 +77,7 @@
 //!   nodes of one machine, and PostgreSQL serves many machines. The default store is in memory and
 //!   loses its jobs when the process exits.
 //! - A **client** ([`Client`]) enqueues, awaits and manages jobs through the store, without being a
-//!   node.
+//!   node. [`MeshHandle`] has the methods that it shares with [`Mesh`].
 //! - A **pass** is a call through shared memory to a worker process on the same machine. Passes
 //!   isolate code that may crash or hang. They are optional and need Linux; see the `passes`
 //!   module.
@@ -90,7 +90,7 @@
 //! | `postgres` | The PostgreSQL store, and enqueueing or finishing jobs inside a transaction. |
 //! | `postgres-no-provider` | The same, but TLS uses your application's rustls provider, such as aws-lc-rs. `postgres` includes it, and enables and uses the provider ring. |
 //! | `sqlx` | Enqueueing in a sqlx transaction with one call. Other drivers need no feature; see [`sql`]. |
-//! | `derive` | `#[derive(Job)]`, `#[derive(Signal)]` and `#[derive(DurableActor)]`. |
+//! | `derive` (default) | `#[derive(Job)]`, `#[derive(Signal)]` and `#[derive(DurableActor)]`. |
 //! | `periodic` | Jobs on a cron schedule. |
 //! | `settings` | Settings from a TOML file and from environment variables. |
 //! | `metrics` | Prometheus metrics. |
@@ -100,7 +100,8 @@
 //! | `otel` | OpenTelemetry traces. |
 //! | `cli` (default) | The `meshwork` binary. Enables all of the above except `derive`, `sqlx`, `tower` and `otel`. |
 //!
-//! To use meshwork as a library, set `default-features = false` and enable the features you need.
+//! To use meshwork as a library, set `default-features = false`, and enable `derive` and the other
+//! features that you need.
 //!
 //! # Further reading
 //!
@@ -194,6 +195,7 @@ pub mod fair {
     pub use meshwork_protocol::fair::{Ledger, Usage};
 }
 mod client;
+mod handle;
 mod links;
 pub mod live;
 #[cfg(feature = "logs")]
@@ -228,9 +230,10 @@ pub mod setup;
 pub mod stores;
 
 pub use actors::actor::{DurableActor, DurableContext, Handles};
-pub use actors::calls::CallError;
-pub use actors::singleton::SingletonMessage;
+pub use actors::singleton::{Singleton, SingletonContext};
+pub use actors::singleton_message::SingletonMessage;
 pub use client::Client;
+pub use handle::MeshHandle;
 pub use handlers::any_error::AnyError;
 pub use handlers::app_runtime::AppRuntime;
 pub use handlers::chunk::{Chunk, ChunkResult};
@@ -241,6 +244,7 @@ pub use handlers::steps::family::{Child, Children};
 pub use handlers::steps::waits::FirstOf;
 #[cfg(feature = "postgres-no-provider")]
 pub use handlers::transaction::PgTransaction;
+pub use jobs::calls::CallError;
 pub use jobs::outcome::{JobFailed, Outcome};
 pub use meshwork_actors::jobs::messages::OutcomeError;
 pub use meshwork_actors::request::batch::{Batch, Tickets};
@@ -253,7 +257,7 @@ pub use meshwork_derive::{DurableActor, Job, Signal};
 pub use meshwork_protocol::id::{JobId, NodeId, Tenant};
 pub use meshwork_protocol::store::StoreError;
 pub use meshwork_protocol::store::limits::rules::Limit;
-pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError};
+pub use node::{Mesh, MeshBuilder, ShutdownReport, StartError};
 #[cfg(feature = "periodic")]
 pub use periodic::cron::Schedule;
 pub use stores::store::Store;

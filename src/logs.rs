@@ -1,6 +1,6 @@
 //! Stores the `tracing` events of an attempt if it fails. Requires the feature `logs`.
 //!
-//! The dashboard, `meshwork jobs ID` and [`Mesh::attempts`](crate::Mesh::attempts) show them.
+//! The dashboard, `meshwork jobs ID` and [`Mesh::attempts`](crate::MeshHandle::attempts) show them.
 //!
 //! # Examples
 //!

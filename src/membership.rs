@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Read the members that this node knows by gossip | [`Mesh::members`](crate::Mesh::members) |
 //! | React to changes | [`Mesh::events`](crate::Mesh::events) |
-//! | List the nodes in the store, with their work | [`Mesh::nodes`](crate::Mesh::nodes) |
+//! | List the nodes in the store, with their work | [`Mesh::nodes`](crate::MeshHandle::nodes) |
 //! | Find the node that owns a routing key | [`Mesh::hash_ring`](crate::Mesh::hash_ring) |
 //! | Publish a node's zone or role | [`Tags`] |
 //!

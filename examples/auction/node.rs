@@ -51,7 +51,7 @@ where
     let (message, mut retries) = (Lot::message::<M>(KEY, &message), 0..CALL_RETRIES);
     loop {
         // Retrying is safe: each clone has the same id, so the message is applied only once.
-        match Mesh::call(&mesh, message.clone()).await {
+        match mesh.call(message.clone()).await {
             Ok(reply) => return Ok(HttpResponse::Ok().json(reply)),
             Err(error) if retries.next().is_none() => return Err(ErrorServiceUnavailable(error)),
             Err(_) => sleep(Duration::from_millis(250)).await,

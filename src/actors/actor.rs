@@ -28,7 +28,7 @@ use crate::handlers::error::JobError;
 /// An actor handles one message at a time, in order, and each message changes the state exactly
 /// once. The state begins as the `Default` value, and is stored as JSON of at most 1 MiB. Implement
 /// [`Handles`] for each type of message, and register each type with
-/// [`MeshBuilder::actor`](crate::MeshBuilder::actor). With the feature `derive`,
+/// [`MeshBuilder::actor`](crate::MeshBuilder::actor). With `#[derive(DurableActor)]`,
 /// [`durable_actor`](crate::MeshBuilder::durable_actor) registers them all.
 ///
 /// # Examples
@@ -98,7 +98,7 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
 
     /// Returns the job that delivers `message` to the actor with this `key`.
     ///
-    /// Enqueue it like any job, or pass it to [`Mesh::call`](crate::Mesh::call). Its serial key and its
+    /// Enqueue it like any job, or pass it to [`Mesh::call`](crate::MeshHandle::call). Its serial key and its
     /// routing key are `NAME/KEY`, of at most 256 bytes. A delay would hold up the messages behind it, so
     /// use a [timer](DurableContext::set_timer) instead.
     fn message<M: Job>(key: impl AsRef<str>, message: &M) -> Enqueue<M>

@@ -6,12 +6,12 @@
 //!
 //! | To | Use |
 //! |---|---|
-//! | Send a message and wait for the reply | [`Mesh::call`](crate::Mesh::call) |
-//! | Send a message without waiting | [`Mesh::enqueue`](crate::Mesh::enqueue) |
+//! | Send a message and wait for the reply | [`Mesh::call`](crate::MeshHandle::call) |
+//! | Send a message without waiting | [`Mesh::enqueue`](crate::MeshHandle::enqueue) |
 //! | Receive a message later | [`DurableContext::set_timer`] |
-//! | Read the committed state | [`Mesh::actor_state`](crate::Mesh::actor_state) |
-//! | List actors | [`Mesh::actors`](crate::Mesh::actors) |
-//! | Repair a state | [`Mesh::replace_actor`](crate::Mesh::replace_actor) |
+//! | Read the committed state | [`Mesh::actor_state`](crate::MeshHandle::actor_state) |
+//! | List actors | [`Mesh::actors`](crate::MeshHandle::actors) |
+//! | Repair a state | [`Mesh::replace_actor`](crate::MeshHandle::replace_actor) |
 //!
 //! # Examples
 //!
@@ -43,12 +43,12 @@
 //! ```
 
 pub(crate) mod actor;
-pub(crate) mod calls;
+mod admin;
 pub(crate) mod codec;
-pub(crate) mod deadlock;
-pub(crate) mod message;
+mod message;
+mod registration;
 pub(crate) mod singleton;
-pub(crate) mod stalls;
+pub(crate) mod singleton_message;
 
 pub use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorSummary, ActorTimer,
@@ -57,8 +57,8 @@ pub use meshwork_protocol::durable::inspect::{
 pub use meshwork_protocol::durable::singleton::calls::SingletonError;
 pub use meshwork_protocol::durable::stall::ActorStall;
 
-pub use self::calls::StateError;
-pub use crate::node::{ActorMessages, MessageList};
+pub use self::admin::StateError;
+pub use self::registration::{ActorMessages, MessageList};
 #[doc(no_inline)]
 pub use crate::{
     CallError, DurableActor, DurableContext, Handles, Singleton, SingletonContext, SingletonMessage,

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::live::ClientLive;
 use super::outcomes::{self, Awaited};
-use crate::actors::stalls::StallWatch;
+use crate::handle::stalls::StallWatch;
 use crate::stores::store::{Store, StoreKind};
 
 /// How long closing may take, so that an unavailable database does not keep a program from exiting.

@@ -27,8 +27,8 @@ use tokio::sync::Mutex;
 const CLIENT_PEERS_FRESH_FOR: Duration = Duration::from_secs(2);
 
 /// A client's access to subscriptions.
-pub(crate) struct ClientLive {
-    pub(crate) live: Live,
+pub(super) struct ClientLive {
+    pub(super) live: Live,
     /// `None` if the client shares a node's hub.
     peers: Option<Arc<ClientPeers>>,
 }
@@ -81,14 +81,14 @@ impl ClientLive {
     }
 
     /// Checks that frames can travel between this client and the nodes.
-    pub(crate) async fn check_route(&self) -> Result<(), LiveError> {
+    pub(super) async fn check_route(&self) -> Result<(), LiveError> {
         match &self.peers {
             Some(peers) => peers.known().await.status,
             None => Ok(()),
         }
     }
 
-    pub(crate) async fn publish(
+    pub(super) async fn publish(
         &self,
         topic: &Subject,
         message: LivePayload,

@@ -36,7 +36,7 @@ use super::transaction;
 ///
 /// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`] to change that. If
 /// the handler panics, or no node can deserialize the job's arguments, the job is not retried
-/// automatically. It stays dead until you call [`Mesh::retry`](crate::Mesh::retry).
+/// automatically. It stays dead until you call [`Mesh::retry`](crate::MeshHandle::retry).
 #[diagnostic::on_unimplemented(
     message = "this is not a job handler: expected an `async fn` that takes a job and up to five more arguments, and returns `Result<Job::Output, JobError>`",
     note = "to register a function that is not async, use `job_blocking`"

@@ -166,7 +166,7 @@ impl JobContext {
         self.0.job.token.0
     }
 
-    /// Waits until the job is [cancelled](crate::Mesh::cancel).
+    /// Waits until the job is [cancelled](crate::MeshHandle::cancel).
     ///
     /// The handler then has a grace period to clean up and return, after which it is aborted. The period
     /// is set by [`MeshBuilder::cancel_grace`](crate::MeshBuilder::cancel_grace) and defaults to 5 s. If
@@ -258,7 +258,7 @@ impl JobContext {
         self.0.job.spec.terms.metadata.as_ref()?.get(key)
     }
 
-    /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::Mesh::enqueue).
+    /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::MeshHandle::enqueue).
     ///
     /// The new job inherits this job's trace context and metadata. It does **not** inherit the
     /// tenant: it belongs to `default` unless it names one.

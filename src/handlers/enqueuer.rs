@@ -32,11 +32,6 @@ pub(crate) struct Enqueuer {
 }
 
 impl Enqueuer {
-    /// Enqueues a job, and returns once it is stored.
-    pub(crate) async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
-        self.deque.send(job).await.unwrap_or(Err(StoreError::Stopped.into()))
-    }
-
     /// Sends a message to `ActorHost`, and awaits the reply. See [`CallActor`] for `handler`.
     pub(crate) async fn call(
         &self,
@@ -52,8 +47,7 @@ impl Enqueuer {
         reply.await.unwrap_or(Reply::Failed(StoreError::Stopped))
     }
 
-    /// Enqueues a job on behalf of a handler. Unlike `enqueue`, this also works while the node
-    /// shuts down.
+    /// Enqueues a job on behalf of a handler. This also works while the node shuts down.
     pub(crate) async fn enqueue_of_handler<J: Job>(
         &self,
         job: Enqueue<J>,

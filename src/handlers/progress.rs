@@ -127,7 +127,7 @@ impl JobContext {
     /// activity.
     ///
     /// Pass 0 for `total` if the number of steps is unknown. The note is truncated to 256 bytes. You can
-    /// read the progress with [`Mesh::lookup`](crate::Mesh::lookup) or `meshwork jobs ID`.
+    /// read the progress with [`Mesh::lookup`](crate::MeshHandle::lookup) or `meshwork jobs ID`.
     ///
     /// This call is cheap and does not wait for the store. Once per second, the node writes the latest
     /// report of every handler in one batch. Reporting is best effort: a report is lost if that write

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use self::tail::{TailEvent, TailEvents};
 use crate::jobs::outcome::Outcome;
 
-/// A change of a job that [`Mesh::follow`](crate::Mesh::follow) has seen.
+/// A change of a job that [`Mesh::follow`](crate::MeshHandle::follow) has seen.
 ///
 /// # Examples
 ///

@@ -6,13 +6,13 @@
 //!
 //! | To | Use |
 //! |---|---|
-//! | Store a job | [`Mesh::enqueue`](crate::Mesh::enqueue) |
-//! | Store a job and wait for its result | [`Mesh::call`](crate::Mesh::call) |
+//! | Store a job | [`Mesh::enqueue`](crate::MeshHandle::enqueue) |
+//! | Store a job and wait for its result | [`Mesh::call`](crate::MeshHandle::call) |
 //! | Store several jobs atomically, or with dependencies | [`Batch`] |
 //! | Store a job in your own transaction | [`sql`](crate::sql) |
 //! | Store a job without running a node | [`Client`](crate::Client) |
 //! | Store a job that has no Rust type | [`UntypedEnqueue`] |
-//! | Receive a job's progress | [`Mesh::follow`](crate::Mesh::follow) |
+//! | Receive a job's progress | [`Mesh::follow`](crate::MeshHandle::follow) |
 //!
 //! # Examples
 //!
@@ -33,6 +33,7 @@
 //! }
 //! ```
 
+pub(crate) mod calls;
 pub(crate) mod effects;
 pub(crate) mod follow;
 pub(crate) mod outcome;

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 /// The final outcome of a job whose handler returns a `T`.
 ///
 /// Every outcome is final: the job will not run again unless you requeue it with
-/// [`Mesh::retry`](crate::Mesh::retry). In particular, [`Outcome::Failed`] is a permanent failure and
+/// [`Mesh::retry`](crate::MeshHandle::retry). In particular, [`Outcome::Failed`] is a permanent failure and
 /// corresponds to [`JobState::Dead`](crate::admin::JobState::Dead). It is not the same as
 /// [`JobState::Failed`](crate::admin::JobState::Failed), which means that an attempt failed and the job will be
 /// retried.

@@ -1,10 +1,9 @@
-//! The methods of `Mesh` and `Client` that watch a durable actor.
+//! The method of [`MeshHandle`] that watches a durable actor.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use meshwork_actors::live::feed::FeedItem;
-use meshwork_actors::live::handle::Live;
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::live::error::LiveError;
@@ -13,8 +12,7 @@ use meshwork_protocol::live::subject::Subject;
 use super::subscription::{Decoder, Subscription};
 use crate::actors::actor::DurableActor;
 use crate::actors::codec::{CodecOf, recover};
-use crate::client::Client;
-use crate::node::Mesh;
+use crate::handle::MeshHandle;
 
 struct StateDecoder;
 
@@ -34,22 +32,16 @@ impl<A: DurableActor> Decoder<Option<A>, Option<A>> for StateDecoder {
     }
 }
 
-async fn watch<A: DurableActor>(
-    live: &Live,
-    tenant: &Tenant,
-    key: &str,
-) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
-    let reader = live.subscribe(Subject::Actor(tenant.clone(), address(A::NAME, key).into()))?;
-    Subscription::begin::<StateDecoder>(reader).await
-}
-
-impl Mesh {
+impl MeshHandle {
     /// Subscribes to the committed state of a durable actor, whichever node runs it.
     ///
     /// The snapshot and each event hold the whole state, or `None` if the actor has no state. There
     /// is one event for each commit that changes the state or the timers, and a commit can cover
     /// several messages. The call returns once it has the snapshot, so it waits while the store is
     /// unavailable.
+    ///
+    /// A client on SQLite or behind a connection pooler polls once per second, and each change arrives
+    /// as `Missed`, followed by a snapshot.
     ///
     /// # Errors
     /// Returns a [`LiveError`] if the actor key is too long, the state cannot be decoded, or the
@@ -75,21 +67,7 @@ impl Mesh {
         tenant: &Tenant,
         key: &str,
     ) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
-        watch(self.live(), tenant, key).await
-    }
-}
-
-impl Client {
-    /// Like [`Mesh::watch_actor`]. On SQLite and behind a connection pooler, the client polls once
-    /// per second, and each change arrives as `Missed`, followed by a snapshot.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Mesh::watch_actor`].
-    pub async fn watch_actor<A: DurableActor>(
-        &self,
-        tenant: &Tenant,
-        key: &str,
-    ) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
-        watch(self.live(), tenant, key).await
+        let subject = Subject::Actor(tenant.clone(), address(A::NAME, key).into());
+        Subscription::begin::<StateDecoder>(self.live().subscribe(subject)?).await
     }
 }

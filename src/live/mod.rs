@@ -3,8 +3,8 @@
 //! | To | Use |
 //! |---|---|
 //! | Send events to subscribers on all nodes | [`Topic`] |
-//! | Follow the committed state of an actor | [`Mesh::watch_actor`](crate::Mesh::watch_actor) |
-//! | Stream a job's output | [`JobContext::emit`](crate::JobContext::emit) and [`Mesh::output`](crate::Mesh::output) |
+//! | Follow the committed state of an actor | [`Mesh::watch_actor`](crate::MeshHandle::watch_actor) |
+//! | Stream a job's output | [`JobContext::emit`](crate::JobContext::emit) and [`Mesh::output`](crate::MeshHandle::output) |
 //!
 //! A [`Subscription`] begins with a [`Snapshot`](crate::Delivery::Snapshot), and continues with events.
 //! A slow subscriber delays nobody. It gets [`Missed`](crate::Delivery::Missed) and a new snapshot.

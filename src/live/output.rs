@@ -9,12 +9,11 @@ use meshwork_protocol::output::entry::{OutputEntry, OutputItem, Reset, with_valu
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::Client;
+use crate::handle::MeshHandle;
 use crate::jobs::follow::tail::{TailEvent, TailEvents};
 use crate::jobs::outcome::Outcome;
-use crate::node::Mesh;
 
-/// An element of the [output](Mesh::output) of a job that emits `T` and returns `R`.
+/// An element of the [output](MeshHandle::output) of a job that emits `T` and returns `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -30,10 +29,10 @@ pub enum OutputUpdate<T, R> {
     Finished(Outcome<R>),
 }
 
-/// The stream that [`Mesh::output`] returns.
+/// The stream that [`Mesh::output`](MeshHandle::output) returns.
 pub type OutputStream<T, R> = BoxStream<'static, Result<OutputUpdate<T, R>, OutcomeError>>;
 
-impl Mesh {
+impl MeshHandle {
     /// Streams the items that a job [emits](crate::JobContext::emit), followed by the job's
     /// outcome. The stream starts at the offset `from`.
     ///
@@ -42,7 +41,7 @@ impl Mesh {
     ///
     /// # Errors
     /// An item that is not a `T` yields [`OutcomeError::ItemNotDecoded`], and the stream goes on. The
-    /// stream ends with an error if the job is unknown or deleted, or if the node stops.
+    /// stream ends with an error if the job is unknown or deleted, or if the node or client stops.
     ///
     /// # Examples
     ///
@@ -68,18 +67,7 @@ impl Mesh {
         T: DeserializeOwned + Send + 'static,
         J: Job<Output: Send>,
     {
-        typed(self.tail(ticket.id(), Some(from)))
-    }
-}
-
-impl Client {
-    /// Streams a job's output, like [`Mesh::output`].
-    pub fn output<T, J>(&self, ticket: &Ticket<J>, from: u64) -> OutputStream<T, J::Output>
-    where
-        T: DeserializeOwned + Send + 'static,
-        J: Job<Output: Send>,
-    {
-        typed(self.tail(ticket.id(), Some(from)))
+        typed(self.backend.tail(ticket.id(), Some(from)))
     }
 }
 

@@ -1,10 +1,9 @@
-//! [`Topic`], and the methods of `Mesh` and `Client` that publish and subscribe.
+//! [`Topic`], and the methods that publish and subscribe.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 use meshwork_actors::live::feed::FeedItem;
-use meshwork_actors::live::handle::Live;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::LivePayload;
@@ -13,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::subscription::{Decoder, Subscription};
-use crate::client::Client;
+use crate::handle::MeshHandle;
 use crate::node::Mesh;
 
 /// A name under which messages of type `T` reach subscribers on all nodes.
@@ -91,46 +90,30 @@ impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Decoder<T, ()> for Mes
     }
 }
 
-async fn subscribe<T>(live: &Live, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
-where
-    T: DeserializeOwned + Clone + Send + Sync + 'static,
-{
-    let reader = live.subscribe(topic.subject.clone())?;
-    Subscription::begin::<Messages>(reader).await
-}
-
-impl Mesh {
+impl MeshHandle {
     /// Sends a message to the subscribers of a [`Topic`] on all nodes and clients.
     ///
-    /// The call waits only for room in this node's queue, never for a subscriber or another node.
+    /// A node waits only for room in its own queue, never for a subscriber or another node. A client
+    /// hands the message to a node through the database, and waits until that node has published it.
+    ///
     /// The message is not part of any commit, so a handler that runs again publishes the message
     /// again.
     ///
     /// # Errors
     /// Returns a [`LiveError`] if the topic's name is invalid, the message is not JSON of at most 256 KiB,
-    /// or the node has stopped.
+    /// or the node has stopped. A client also returns [`LiveError::NoRoute`] on SQLite and behind a
+    /// connection pooler, and [`LiveError::Unconfirmed`] if no node answers.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the message is not published.
+    /// If the future is dropped, a node does not publish the message. A client's message may still be
+    /// published.
     pub async fn publish<T: Serialize>(
         &self,
         topic: &Topic<T>,
         message: &T,
     ) -> Result<(), LiveError> {
         let message = encode(message)?;
-        self.live().publish(&topic.subject, message).await
-    }
-
-    /// Like [`publish`](Self::publish), for code that cannot wait.
-    ///
-    /// # Errors
-    /// Also returns [`LiveError::Full`] if this node's queue has no room.
-    pub fn try_publish<T: Serialize>(
-        &self,
-        topic: &Topic<T>,
-        message: &T,
-    ) -> Result<(), LiveError> {
-        self.live().try_publish(&topic.subject, encode(message)?)
+        self.backend.publish(&topic.subject, message).await
     }
 
     /// Subscribes to a [`Topic`]. Each message published after this returns is delivered, also while nodes
@@ -141,43 +124,27 @@ impl Mesh {
     ///
     /// # Errors
     /// Returns a [`LiveError`] if the topic's name is invalid, or the node has too many subscriptions or
-    /// has stopped.
+    /// has stopped. A client receives messages through the database, so it returns
+    /// [`LiveError::NoRoute`] on SQLite and behind a connection pooler.
     pub async fn subscribe_to<T>(&self, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
-        subscribe(self.live(), topic).await
+        self.backend.check_route().await?;
+        Subscription::begin::<Messages>(self.live().subscribe(topic.subject.clone())?).await
     }
 }
 
-impl Client {
-    /// Hands a message to a node through the database, and waits until that node has
-    /// [published](Mesh::publish) it.
+impl Mesh {
+    /// Like [`publish`](MeshHandle::publish), for code that cannot wait.
     ///
     /// # Errors
-    /// Besides the errors of [`Mesh::publish`], returns [`LiveError::NoRoute`] on SQLite and behind a pooler,
-    /// and [`LiveError::Unconfirmed`] if no node answers.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the message may still be published.
-    pub async fn publish<T: Serialize>(
+    /// Also returns [`LiveError::Full`] if this node's queue has no room.
+    pub fn try_publish<T: Serialize>(
         &self,
         topic: &Topic<T>,
         message: &T,
     ) -> Result<(), LiveError> {
-        let message = encode(message)?;
-        self.subscriptions().publish(&topic.subject, message).await
-    }
-
-    /// Like [`Mesh::subscribe_to`]. The messages travel through the database.
-    ///
-    /// # Errors
-    /// Also returns [`LiveError::NoRoute`] on SQLite and behind a connection pooler.
-    pub async fn subscribe_to<T>(&self, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
-    where
-        T: DeserializeOwned + Clone + Send + Sync + 'static,
-    {
-        self.subscriptions().check_route().await?;
-        subscribe(self.live(), topic).await
+        self.live().try_publish(&topic.subject, encode(message)?)
     }
 }

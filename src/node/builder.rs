@@ -66,7 +66,7 @@ pub struct MeshBuilder {
     pub(crate) config: Config,
     /// Overrides the default socket path. `Some(None)` disables the socket.
     status_socket: Option<Option<PathBuf>>,
-    pub(super) program: AppParts,
+    pub(crate) program: AppParts,
     #[cfg(feature = "periodic")]
     periodic: Vec<ScheduleDeclaration>,
 }

@@ -9,25 +9,22 @@
 //! - `diagnose`: the checks of `meshwork doctor`.
 //! - `builder`: [`MeshBuilder`], which collects the configuration and starts the node.
 
-mod actor_messages;
 mod builder;
 #[cfg(feature = "cli")]
 pub mod commands;
 pub mod control;
 mod diagnose;
-mod durable;
 mod handle;
 mod lifecycle;
-mod singletons;
 mod tasks;
 
-pub use actor_messages::{ActorMessages, MessageList};
 pub use builder::MeshBuilder;
+pub(crate) use handle::context::OwnMesh;
 pub use handle::health::{HealthCheck, HealthReport};
 pub use handle::mesh::Mesh;
 #[cfg(feature = "web")]
 pub use handle::reading::{MemberView, Reading};
 pub use lifecycle::error::StartError;
 pub(crate) use lifecycle::launch::NodeRunners;
+pub(crate) use lifecycle::registrations::{HandlerGroup, HandlerRegistration};
 pub use lifecycle::shutdown::ShutdownReport;
-pub use singletons::{Singleton, SingletonContext};

@@ -219,7 +219,7 @@ impl TestMesh {
 
     /// Returns the node, to pass to the code under test.
     ///
-    /// [`Mesh::outcome`] does not run the job. It waits until a call of [`drain`](Self::drain) has
+    /// [`Mesh::outcome`](crate::MeshHandle::outcome) does not run the job. It waits until a call of [`drain`](Self::drain) has
     /// run the job. If your code awaits jobs, pass that code to [`run_until`](Self::run_until).
     pub fn mesh(&self) -> &Mesh {
         &self.driver.mesh
@@ -271,7 +271,7 @@ impl TestMesh {
     ///
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
-    /// When a job [calls](Mesh::call) a durable actor, all due messages run while the job waits. If
+    /// When a job [calls](crate::MeshHandle::call) a durable actor, all due messages run while the job waits. If
     /// a message of that actor fails, the clock advances past that message's backoff. A job can
     /// call a job of another type in the same way.
     ///
@@ -287,7 +287,7 @@ impl TestMesh {
 
     /// Runs due jobs, as [`drain`](Self::drain) does, until `future` completes. Returns its output.
     ///
-    /// Use this for code that awaits [`Mesh::call`] or [`Mesh::outcome`], such as a request handler. The
+    /// Use this for code that awaits [`Mesh::call`](crate::MeshHandle::call) or [`Mesh::outcome`](crate::MeshHandle::outcome), such as a request handler. The
     /// clock advances over the backoff of a called job or message, but not over delays and sleeps. An
     /// attempt that has begun is finished before this returns. Jobs that `future` did not await may or may
     /// not have run.
@@ -304,7 +304,7 @@ impl TestMesh {
     /// # async fn double(Double(n): Double) -> Result<u64, JobError> { Ok(2 * n) }
     /// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let test = TestMesh::start(Mesh::builder("test").job(double)).await?;
-    /// let request = test.mesh().call(Enqueue::new(&Double(21)));
+    /// let request = test.mesh().call(Double(21));
     /// assert_eq!(test.run_until(request).await?, 42);
     /// # Ok(()) }
     /// ```

@@ -41,9 +41,9 @@ pub trait Source: Send + Sync + 'static {
     fn readiness(&self) -> LocalBoxFuture<'_, HealthReport>;
     /// Returns the store, for queries and for the changes that need no node.
     fn store(&self) -> &StoreHandle;
-    /// Requeues dead or cancelled jobs. See [`Mesh::retry_all`].
+    /// Requeues dead or cancelled jobs. See [`Mesh::retry_all`](crate::MeshHandle::retry_all).
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
-    /// Cancels jobs. See [`Mesh::cancel_all`].
+    /// Cancels jobs. See [`Mesh::cancel_all`](crate::MeshHandle::cancel_all).
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
     /// Returns the node that serves the dashboard. The demo has no such node, so it refuses to
     /// enqueue, await or delete jobs and to drain nodes. Those actions would upset the demo's final

@@ -2,7 +2,8 @@
 
 use crate::sources::texts;
 
-const FRONT_ENDS: [&str; 4] = ["src/cli/", "src/client/", "src/node/handle/", "src/web/"];
+const FRONT_ENDS: [&str; 6] =
+    ["src/actors/", "src/cli/", "src/client/", "src/handle/", "src/node/handle/", "src/web/"];
 
 /// The store requests that implement operators' actions.
 const REQUESTS: [&str; 9] = [

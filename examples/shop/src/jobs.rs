@@ -43,9 +43,9 @@ pub async fn fulfil(job: Fulfil, pool: Data<PgPool>, cx: FlowContext) -> Result<
         // Named children inherit the tenant, and are not duplicated if the step is retried.
         let (job, mut batch) = (step.job(), Batch::new());
         for (nth, product) in products.iter().cloned().enumerate() {
-            batch.push(job.child(format!("pack/{nth}"), Enqueue::new(&Pack { product })));
+            batch.push(job.child(format!("pack/{nth}"), Pack { product }));
         }
-        batch.then(job.child("ship", Enqueue::new(&Ship { order })));
+        batch.then(job.child("ship", Ship { order }));
         job.enqueue_batch(batch).await?;
         Ok(())
     })

@@ -55,7 +55,7 @@ async fn serve(url: &str, address: &str) -> Result<(), Box<dyn Error>> {
         .job(jobs::revenue)
         .queues(["default", "warehouse"])
         .queue_slots("warehouse", 2)
-        .periodic("nightly-revenue", nightly, |_| Enqueue::new(&Revenue))
+        .periodic("nightly-revenue", nightly, |_| Revenue)
         .start()
         .await?;
 
@@ -106,7 +106,7 @@ async fn place_order(
 /// Prints the revenue, which the running service computes. This command starts no node.
 async fn print_revenue(url: &str) -> Result<(), Box<dyn Error>> {
     let client = Client::connect(Store::postgres(url)?).await?;
-    let ticket = client.enqueue(Enqueue::new(&Revenue)).await?;
+    let ticket = client.enqueue(Revenue).await?;
     println!("{} cents", client.outcome(&ticket).await?.into_result()?);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The methods of [`MeshBuilder`] that register handlers, their data and their middleware.
 
 use std::any::TypeId;
+use std::marker::PhantomData;
 use std::sync::Arc;
 #[cfg(feature = "periodic")]
 use std::time::SystemTime;
@@ -12,10 +13,11 @@ use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use super::MeshBuilder;
 use crate::handlers::asynchronous::{JobHandler, TypedRunner};
 use crate::handlers::blocking::{BlockingHandler, BlockingRunner};
+use crate::handlers::chunk::{ChunkHandler, ChunkRunner};
 use crate::handlers::hook::{AttemptHook, UserHook};
 use crate::handlers::middleware::{Middleware, layer};
 use crate::handlers::options::JobOptions;
-use crate::node::lifecycle::registrations::HandlerRegistration;
+use crate::node::lifecycle::registrations::{HandlerGroup, HandlerRegistration};
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
 #[cfg(feature = "periodic")]
@@ -268,6 +270,55 @@ impl MeshBuilder {
     ) -> Self {
         let make = move |tick| make(tick).into_enqueue();
         self.periodic.push(ScheduleDeclaration::in_code(name.into(), &schedule, make));
+        self
+    }
+
+    /// Registers a batch handler, which receives several jobs in one call.
+    ///
+    /// [`JobOptions::chunk`] sets the number of jobs per call. Jobs are enqueued as usual, and each
+    /// keeps its own result, attempts, limits and cancellation. A call uses one slot, and jobs use
+    /// no slot while they wait for their batch to fill. If a whole call fails, each job is retried
+    /// alone before it can become dead. The handler cannot use steps or a `PgTransaction`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use meshwork::{Chunk, ChunkResult, prelude::*};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Embed(String);
+    /// # impl Job for Embed { const NAME: &'static str = "embed"; type Output = Vec<f32>; }
+    /// # async fn embed_all(texts: Vec<String>) -> std::io::Result<Vec<Vec<f32>>> { Ok(vec![]) }
+    ///
+    /// async fn embed(jobs: Chunk<Embed>) -> ChunkResult<Embed> {
+    ///     let texts = jobs.into_iter().map(|(Embed(text), _cx)| text).collect();
+    ///     Ok(embed_all(texts).await?.into_iter().map(Ok).collect())
+    /// }
+    ///
+    /// let options = JobOptions::new().chunk(64, Duration::from_millis(200));
+    /// let node = Mesh::builder("worker-1").job_chunked(embed, options);
+    /// ```
+    #[doc(alias = "batch", alias = "bulk")]
+    pub fn job_chunked<J: Job, Args: 'static, H: ChunkHandler<J, Args>>(
+        mut self,
+        handler: H,
+        options: JobOptions,
+    ) -> Self {
+        self.program.handlers.add_type::<J>();
+        let (group, max_attempts, limits) =
+            (HandlerGroup::Chunks(options.chunk), options.attempts(), options.limits());
+        let (runner, needs) =
+            (Arc::new(ChunkRunner { handler, options, types: PhantomData }), H::needs());
+        let job = HandlerRegistration {
+            name: J::NAME.into(),
+            queue: J::QUEUE,
+            runner,
+            max_attempts,
+            limits,
+            needs,
+        };
+        self.program.handlers.add_grouped(job, group);
         self
     }
 

@@ -407,8 +407,8 @@ impl MeshBuilder {
     ///
     /// The node stores this default before claiming its first job. The new default replaces an
     /// earlier default for the same target. It does not replace a limit from
-    /// [`Mesh::set_limit`](crate::Mesh::set_limit) or `meshwork limits set`. A stored default stays
-    /// until it is [removed](crate::Mesh::remove_limit), even if no node declares it anymore.
+    /// [`Mesh::set_limit`](crate::MeshHandle::set_limit) or `meshwork limits set`. A stored default stays
+    /// until it is [removed](crate::MeshHandle::remove_limit), even if no node declares it anymore.
     ///
     /// An invalid pattern or value makes startup fail with [`StartError::Limit`](crate::StartError::Limit).
     ///
@@ -569,7 +569,7 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how long a handler has to return after its job is [cancelled](crate::Mesh::cancel).
+    /// Sets how long a handler has to return after its job is [cancelled](crate::MeshHandle::cancel).
     ///
     /// After this time the handler's future is dropped at its next `.await`. Defaults to 5 s.
     ///
@@ -584,7 +584,7 @@ impl MeshBuilder {
     ///
     /// The periods that you set are written to the store, and apply to the whole mesh. Periods that
     /// you leave out keep their stored values. While nodes disagree, the longer period applies.
-    /// [`Mesh::set_retention`](crate::Mesh::set_retention) takes precedence.
+    /// [`Mesh::set_retention`](crate::MeshHandle::set_retention) takes precedence.
     ///
     /// # Examples
     ///
@@ -605,7 +605,7 @@ impl MeshBuilder {
     /// Sets the [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
     /// The periods also apply to jobs that have already finished. The store keeps the periods until
-    /// [`Mesh::remove_retention`](crate::Mesh::remove_retention) removes them. A period that you
+    /// [`Mesh::remove_retention`](crate::MeshHandle::remove_retention) removes them. A period that you
     /// leave out keeps the value that is stored for this handler. If no value is stored, the period
     /// gets its default.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {

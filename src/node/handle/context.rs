@@ -19,7 +19,7 @@ impl JobContext {
     /// [`enqueue_batch`](Self::enqueue_batch), which are part of the
     /// handler's transaction. Do not await another job's outcome in a handler: the waiting handler occupies a
     /// slot that the other job may need. Use [`Enqueue::after`](crate::Enqueue::after) instead. You can
-    /// [call](Mesh::call) a durable actor, which needs no slot.
+    /// [call](crate::MeshHandle::call) a durable actor, which needs no slot.
     ///
     /// # Errors
     ///

@@ -71,7 +71,7 @@ impl Mesh {
     /// Returns a snapshot of the mesh's members as this node sees them.
     ///
     /// The snapshot contains only what the node has learned by gossip. A node that shares only the
-    /// store with this one is missing, or shows as dead after a partition. [`nodes`](Self::nodes)
+    /// store with this one is missing, or shows as dead after a partition. [`nodes`](crate::MeshHandle::nodes)
     /// lists every node.
     pub fn members(&self) -> Arc<MemberTable> {
         self.0.wired.table.load_full()

@@ -4,6 +4,7 @@
 //! which clone is dropped last, and a shutdown has to be awaited.
 
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,10 +13,7 @@ use actix_rt::ArbiterHandle;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::{Admin, LocalNode};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
-use meshwork_actors::jobs::messages::{
-    Await, AwaitWithin, PauseStarts, PauseStealer, SubscribeJobs,
-};
-use meshwork_actors::live::handle::Live;
+use meshwork_actors::jobs::messages::{Await, PauseStarts, PauseStealer, SubscribeJobs};
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{EndedElsewhere, ReadRoundTrips, SetKeyring};
@@ -37,10 +35,11 @@ use meshwork_protocol::transport::keyring::Keyring;
 use meshwork_protocol::wire::nudge::Nudge;
 use tokio::sync::{broadcast, watch};
 
-use crate::actors::stalls::StallWatch;
-use crate::handlers::enqueuer::Enqueuer;
+use crate::handle::MeshHandle;
+use crate::handle::stalls::StallWatch;
 use crate::handlers::late::LateData;
 use crate::monitoring::overview::Overviews;
+use crate::node::handle::backend::NodeBackend;
 use crate::node::lifecycle::drain::StopTask;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::join;
@@ -64,9 +63,12 @@ pub(super) const EVENTS_CAPACITY: usize = 256;
 
 /// A handle to a running node, used to enqueue jobs, await their outcomes and observe the mesh.
 ///
+/// The methods that a [`Client`](crate::Client) has too, such as [`enqueue`](MeshHandle::enqueue), come
+/// from [`MeshHandle`].
+///
 /// The handle is cheap to clone and can be used from any thread. Dropping it does not stop the
 /// node. The node runs until [`shutdown`](Self::shutdown) is called, an operator
-/// [drains](Self::drain_node) it, its actix `System` stops, or it hits a fatal error (see
+/// [drains](MeshHandle::drain_node) it, its actix `System` stops, or it hits a fatal error (see
 /// [`stopped`](Self::stopped)).
 ///
 /// # Examples
@@ -77,7 +79,7 @@ pub(super) const EVENTS_CAPACITY: usize = 256;
 /// use meshwork::prelude::*;
 ///
 /// async fn run<J: Job>(mesh: Mesh, job: J) -> Result<(), Box<dyn std::error::Error>> {
-///     let ticket = mesh.enqueue(Enqueue::new(&job)).await?;
+///     let ticket = mesh.enqueue(&job).await?;
 ///     if mesh.outcome_within(&ticket, Duration::from_secs(10)).await?.is_none() {
 ///         mesh.cancel(&ticket).await?;
 ///     }
@@ -89,7 +91,7 @@ pub(super) const EVENTS_CAPACITY: usize = 256;
 #[doc(alias = "cluster")]
 #[doc(alias = "client")]
 #[derive(Clone)]
-pub struct Mesh(pub(super) Arc<Inner>);
+pub struct Mesh(pub(super) Arc<Inner>, MeshHandle);
 
 pub(super) struct Inner {
     #[cfg(target_os = "linux")]
@@ -98,15 +100,9 @@ pub(super) struct Inner {
     gossip: SocketAddr,
     steal: SocketAddr,
     pub(super) store: StoreHandle,
-    local: LocalNode,
-    overviews: Overviews,
+    pub(super) backend: Arc<NodeBackend>,
     #[cfg(feature = "web")]
     history: Arc<HistoryRecorder>,
-    pub(super) enqueuer: Enqueuer,
-    stored_calls: broadcast::Sender<JobId>,
-    stalls: StallWatch,
-    /// Counts the callers that await an outcome. Each holds one clone.
-    pub(super) callers: Arc<()>,
     pub(super) seeds: usize,
     /// The values from `provide`. The reference is weak, because a value may contain this handle.
     late: Weak<LateData>,
@@ -138,8 +134,6 @@ pub(crate) struct Instruments {
 
 pub(super) struct ActorHandles {
     pub(super) pause_starts: Recipient<PauseStarts>,
-    live: Live,
-    poller: OutputPoller,
     pub(super) pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     pub(super) record: WiringRecord,
@@ -149,8 +143,6 @@ pub(super) struct ActorHandles {
     pub(super) keyring: Arc<arc_swap::ArcSwap<Keyring>>,
     ring_keeper: Addr<RingKeeper>,
     pub(super) deque: Addr<DequeOwner>,
-    pub(super) outcomes: Recipient<Await>,
-    pub(super) outcomes_within: Recipient<AwaitWithin>,
     ended_elsewhere: Recipient<EndedElsewhere>,
     pub(super) subscribe_jobs: Recipient<SubscribeJobs>,
     pub(super) table: Arc<arc_swap::ArcSwap<MemberTable>>,
@@ -245,7 +237,6 @@ impl Mesh {
         let shutdown = Shutdown { requested: shutdown, announced: started.announced, stopped };
         let remote_drain = RemoteDrain::new(wired.drain_requested);
         spawn(remote_drain.clone().shut_down_on_request(shutdown.clone(), drain_limit));
-        let enqueuer = wired.enqueuer;
         let members = wired.table.clone();
         let wake = started.notify.map(|notify| -> Box<dyn Fn() + Send + Sync> {
             Box::new(move || {
@@ -255,11 +246,23 @@ impl Mesh {
                 }
             })
         });
-        let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
-        let wired = ActorHandles {
-            pause_starts: wired.pause_starts,
+        let backend = Arc::new(NodeBackend {
+            store: store.clone(),
+            local: LocalNode { cancel: wired.collector.clone().recipient(), wake },
+            enqueuer: wired.enqueuer,
+            outcomes: wired.collector.clone().recipient(),
+            outcomes_within: wired.collector.clone().recipient(),
+            callers: Arc::default(),
+            stored_calls: broadcast::Sender::new(EVENTS_CAPACITY),
+            stalls: StallWatch::start(&store),
             live: wired.live,
             poller: OutputPoller::start(&store),
+            table: wired.table.clone(),
+            overviews,
+        });
+        let handle = MeshHandle { backend: backend.clone() };
+        let wired = ActorHandles {
+            pause_starts: wired.pause_starts,
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -269,8 +272,6 @@ impl Mesh {
             keyring: wired.keyring,
             ring_keeper: wired.ring_keeper,
             deque: wired.deque,
-            outcomes: wired.collector.clone().recipient(),
-            outcomes_within: wired.collector.clone().recipient(),
             ended_elsewhere: wired.collector.clone().recipient(),
             subscribe_jobs: wired.collector.recipient(),
             table: wired.table,
@@ -280,23 +281,18 @@ impl Mesh {
             seeding: wired.seeding,
             faults: wired.stop,
         };
-        Self(Arc::new(Inner {
+        let inner = Inner {
             #[cfg(target_os = "linux")]
             passes,
             identity,
             gossip,
             steal,
-            stalls: StallWatch::start(&store),
             store,
-            local,
+            backend,
             pruner,
-            overviews,
             #[cfg(feature = "web")]
             history,
-            enqueuer,
-            stored_calls: broadcast::Sender::new(EVENTS_CAPACITY),
             seeds,
-            callers: Arc::default(),
             late: started.late,
             started: Clock.now(),
             arbiters: named,
@@ -310,7 +306,8 @@ impl Mesh {
             remote_drain,
             #[cfg(feature = "metrics")]
             instruments,
-        }))
+        };
+        Self(Arc::new(inner), handle)
     }
 
     #[cfg(feature = "metrics")]
@@ -327,13 +324,13 @@ impl Mesh {
     /// Starts the task that runs schedules until the node begins to shut down.
     #[cfg(feature = "periodic")]
     pub(crate) fn start_scheduler(&self, declarations: Vec<ScheduleDeclaration>) {
-        let Inner { store, enqueuer, wired, shutdown, scheduler, .. } = &*self.0;
+        let Inner { store, backend, wired, shutdown, scheduler, .. } = &*self.0;
         let node = SchedulerContext {
             store: store.clone(),
             me: self.id().clone(),
             members: wired.table.clone(),
             ring: wired.ring.clone(),
-            registered: enqueuer.registered.clone(),
+            registered: backend.enqueuer.registered.clone(),
         };
         let (mut requested, mut stopped) =
             (shutdown.requested.subscribe(), shutdown.stopped.clone());
@@ -355,10 +352,6 @@ impl Mesh {
         }
     }
 
-    pub(super) fn is_unlinked_from(&self, node: &NodeId) -> bool {
-        self.0.identity.links().is_unlinked(node)
-    }
-
     /// Returns the store, for requests that bypass the node's actors.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
@@ -373,28 +366,10 @@ impl Mesh {
         &self.0.wired.singletons
     }
 
-    /// Returns the untyped handle to this node's subscriptions.
-    #[doc(hidden)]
-    pub fn live(&self) -> &Live {
-        &self.0.wired.live
-    }
-
-    pub(crate) fn poller(&self) -> &OutputPoller {
-        &self.0.wired.poller
-    }
-
-    pub(crate) fn enqueuer(&self) -> &Enqueuer {
-        &self.0.enqueuer
-    }
-
     /// Returns the channel that broadcasts the id of each stored job or message that a `call`
     /// awaits. A `TestMesh` uses the ids to run those jobs and messages.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
-        &self.0.stored_calls
-    }
-
-    pub(crate) fn stalls(&self) -> &StallWatch {
-        &self.0.stalls
+        &self.0.backend.stored_calls
     }
 
     /// Makes the callers that await `job` look up its outcome now.
@@ -403,22 +378,22 @@ impl Mesh {
     }
 
     pub(crate) fn admin(&self) -> Admin<'_> {
-        Admin::new(&self.0.store, Some(&self.0.local))
+        self.0.backend.node_admin()
     }
 
-    /// Invalidates the cached overview if `has_changed` is set, so that the next overview shows the
-    /// change. Returns `has_changed`.
-    pub(super) fn invalidate_overview_if(&self, has_changed: bool) -> bool {
-        if has_changed {
-            self.overviews().invalidate();
-        }
-        has_changed
+    /// Checks that `enqueue` would accept the job that `signal_or_start` may start.
+    #[cfg(feature = "web")]
+    pub(crate) async fn check_start(
+        &self,
+        job: &meshwork_protocol::store::NewJob,
+    ) -> Result<(), crate::EnqueueError> {
+        self.0.backend.check_start(job).await
     }
 
     /// Returns the source of overviews. This method is not part of the stable API.
     #[doc(hidden)]
     pub fn overviews(&self) -> &Overviews {
-        &self.0.overviews
+        &self.0.backend.overviews
     }
 
     // Identity and settings.
@@ -495,7 +470,7 @@ impl Mesh {
     /// # }
     /// ```
     pub fn outcomes(&self) -> Recipient<Await> {
-        self.0.wired.outcomes.clone()
+        self.0.backend.outcomes.clone()
     }
 
     /// Returns the address of the actor that handles [`SubscribeMembership`](meshwork_actors::membership::messages::SubscribeMembership), so that your own
@@ -508,6 +483,20 @@ impl Mesh {
     /// the node that owns a routing key on the hash ring.
     pub fn ring_keeper(&self) -> Addr<RingKeeper> {
         self.0.wired.ring_keeper.clone()
+    }
+}
+
+impl Deref for Mesh {
+    type Target = MeshHandle;
+
+    fn deref(&self) -> &MeshHandle {
+        &self.1
+    }
+}
+
+impl From<Mesh> for MeshHandle {
+    fn from(mesh: Mesh) -> Self {
+        mesh.1
     }
 }
 

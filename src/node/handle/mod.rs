@@ -1,22 +1,19 @@
 //! The handle to a running node, [`Mesh`](mesh::Mesh), and the types that its methods return.
 
-mod actors;
+mod backend;
 pub(super) mod context;
-mod enqueue;
+mod deadlock;
 pub(super) mod health;
 mod idle;
 mod jobs;
-mod limits;
 mod membership;
 pub(super) mod mesh;
 mod monitoring;
-mod nodes;
 mod overview;
 #[cfg(feature = "web")]
 pub(super) mod reading;
-mod retention;
 #[cfg(feature = "periodic")]
 mod schedules;
-mod search;
 mod shutdown;
-mod steps;
+#[cfg(feature = "postgres-no-provider")]
+mod transaction;

@@ -29,7 +29,7 @@ impl Mesh {
     /// finish. Streams that handlers and singletons have opened stay open until the node stops.
     /// So does [`job_events`](Self::job_events), because jobs still finish.
     ///
-    /// An operator's request to [drain](Self::drain_node) the node has the same effect as the first
+    /// An operator's request to [drain](crate::MeshHandle::drain_node) the node has the same effect as the first
     /// signal, and it still takes two signals to stop immediately.
     ///
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
@@ -77,8 +77,9 @@ impl Mesh {
         S: Future,
         F: Future,
     {
-        let Inner { shutdown, wired, callers, .. } = &*self.0;
-        let pause = StartPause { shutdown, executor: &wired.pause_starts, callers };
+        let Inner { shutdown, wired, backend, .. } = &*self.0;
+        let pause =
+            StartPause { shutdown, executor: &wired.pause_starts, callers: &backend.callers };
         serve::serve(pause, self.watch_drain(), self.live(), server, stop, deadline).await
     }
 

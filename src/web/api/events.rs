@@ -61,7 +61,7 @@ pub(super) async fn follow(call: ApiRequest) -> ApiResult {
     let closed = page.closed();
     let job = page.look_up(async move |admin| OutcomeBody::read(admin, id).await).await?;
     let events = match page.source.node() {
-        Some(node) => node.tail(job.id, Some(from)),
+        Some(node) => node.backend.tail(job.id, Some(from)),
         None => tail::events(OutputPoller::start(page.source.store()), None, job.id, Some(from)),
     };
     let events = events.map(move |event| match event {

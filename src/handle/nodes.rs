@@ -1,16 +1,16 @@
-//! The methods of [`Mesh`] that list and drain the nodes of the mesh.
+//! The methods of [`MeshHandle`] that list and drain the nodes of the mesh.
 
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{NodeStatus, StoreError};
 
-use crate::node::handle::mesh::Mesh;
+use super::MeshHandle;
 
-impl Mesh {
+impl MeshHandle {
     /// Returns the state and recent work of every node of the mesh, sorted by name.
     ///
     /// The figures come from reports that the nodes write to the store about every 5 seconds. A node
     /// is listed until it has shut down, or until another node has taken over its jobs after a crash.
-    /// For addresses and tags, see [`members`](Self::members).
+    /// For addresses and tags, see [`members`](crate::Mesh::members).
     ///
     /// # Errors
     ///
@@ -29,16 +29,7 @@ impl Mesh {
     /// # }
     /// ```
     pub async fn nodes(&self) -> Result<Vec<NodeStatus>, StoreError> {
-        let mut nodes = self.admin().nodes().await?;
-        let members = self.members();
-        for node in &mut nodes {
-            if let Some(member) = members.get(&node.node)
-                && !self.is_unlinked_from(&node.node)
-            {
-                node.apply_gossip(member);
-            }
-        }
-        Ok(nodes)
+        self.backend.nodes().await
     }
 
     /// Asks a node of the mesh, which may be this one, to shut down gracefully. Returns `false` if
@@ -46,12 +37,12 @@ impl Mesh {
     ///
     /// This returns once the request is stored, and the request cannot be withdrawn. The node
     /// receives the request with its next lease renewal, by default within 5 seconds. The node then
-    /// [shuts down](Self::shutdown) with its [`drain_limit`](Self::drain_limit) as the deadline,
-    /// and its [`stopped`](Self::stopped) returns
+    /// [shuts down](crate::Mesh::shutdown) with its [`drain_limit`](crate::Mesh::drain_limit) as the deadline,
+    /// and its [`stopped`](crate::Mesh::stopped) returns
     /// [`StopReason::Drained`](crate::StopReason::Drained). If the node runs under
-    /// [`serve`](Self::serve), that method handles the request like SIGTERM.
+    /// [`serve`](crate::Mesh::serve), that method handles the request like SIGTERM.
     ///
-    /// The request applies only to the node's current [generation](Self::generation). A node that
+    /// The request applies only to the node's current [generation](crate::Mesh::generation). A node that
     /// restarts, or that loses its lease before it has received the request, keeps running.
     ///
     /// # Errors
@@ -71,7 +62,7 @@ impl Mesh {
     /// # }
     /// ```
     pub async fn drain_node(&self, node: &NodeId) -> Result<bool, StoreError> {
-        let is_listed = self.admin().drain(node).await?;
+        let is_listed = self.backend.admin()?.drain(node).await?;
         if is_listed {
             tracing::info!(%node, "requested a drain of a node");
         }

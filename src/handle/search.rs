@@ -1,11 +1,11 @@
-//! The methods of [`Mesh`] that search jobs, run them early and delete them.
+//! The methods of [`MeshHandle`] that search jobs, run them early and delete them.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{BulkAction, JobQuery, SearchCursor, SearchPage, StoreError};
 
-use super::mesh::Mesh;
+use super::MeshHandle;
 
-impl Mesh {
+impl MeshHandle {
     /// Returns one page of the jobs that match `query`.
     ///
     /// A page holds at most `max` jobs, and never more than 1,000. Pass `None` as `cursor` for the
@@ -50,13 +50,13 @@ impl Mesh {
         cursor: Option<SearchCursor>,
         max: usize,
     ) -> Result<SearchPage, StoreError> {
-        self.admin().search(query, cursor, max).await
+        self.backend.admin()?.search(query, cursor, max).await
     }
 
     /// Makes delayed, snoozed and retrying jobs due at once, and returns the ids of those jobs.
     ///
     /// A job keeps its attempt count, its expiry and its dependants. The call also ends the quiet
-    /// period of a debounced job, and the [sleep](crate::JobContext::sleep) of a job with steps.
+    /// period of a debounced job, and the [sleep](crate::flows::FlowContext::sleep) of a job with steps.
     /// An idle node starts the jobs without waiting for its next poll. Limits and paused queues still
     /// apply.
     ///
@@ -78,7 +78,7 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn run_now(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
-        self.admin().apply_all(BulkAction::RunNow, jobs).await
+        self.backend.admin()?.apply_all(BulkAction::RunNow, jobs).await
     }
 
     /// Deletes jobs with their results, errors and steps, and returns the ids of the deleted jobs.
@@ -105,6 +105,6 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn delete_jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
-        self.admin().apply_all(BulkAction::Delete, jobs).await
+        self.backend.admin()?.apply_all(BulkAction::Delete, jobs).await
     }
 }

@@ -1,19 +1,17 @@
-//! Reads the steps of a job, and signals, rewinds and follows it, through the [`Mesh`] handle.
+//! The methods of [`MeshHandle`] that signal and rewind flows, and read their steps.
 
-use futures_util::stream::BoxStream;
 use meshwork_actors::admin::RewindError;
-use meshwork_actors::jobs::messages::{CheckJob, OutcomeError};
-use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_actors::request::enqueue::{Job, Ticket};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
+use meshwork_protocol::store::{StepRecord, StoreError};
 
-use crate::jobs::follow::tail::{TailEvents, events};
-use crate::jobs::follow::{JobUpdate, updates};
-use crate::node::handle::mesh::Mesh;
+use super::MeshHandle;
+use crate::jobs::effects::may_send;
 
-impl Mesh {
-    /// Sends a signal to a job, which [receives](crate::JobContext::receive) it now or later.
+impl MeshHandle {
+    /// Sends a signal to a job, which [receives](crate::flows::FlowContext::receive) it now or later.
     ///
     /// Returns the id of the job once the signal is stored.
     ///
@@ -32,13 +30,13 @@ impl Mesh {
     /// # impl meshwork::Signal for Paid { const NAME: &'static str = "paid"; }
     ///
     /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
-    /// let order = mesh.enqueue(Enqueue::new(&Order(7))).await?;
+    /// let order = mesh.enqueue(Order(7)).await?;
     /// mesh.signal(SendSignal::new(&order, &Paid { cents: 500 }).id("event-81")).await?;
     /// # Ok(()) }
     /// ```
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
-        crate::jobs::effects::may_send()?;
-        self.admin().signal(signal).await
+        may_send()?;
+        self.backend.admin()?.signal(signal).await
     }
 
     /// Sends a signal to the flow that holds a unique key, and starts `job` if there is no such
@@ -61,7 +59,7 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`SignalError::Invalid`] if the job is invalid, does not match the signal's address, has
-    /// prerequisites, or is debounced or at-most-once. If there is no flow, returns
+    /// prerequisites, or is debounced or at-most-once. If there is no flow, a node returns
     /// [`SignalError::Rejected`] for a job that [`enqueue`](Self::enqueue) would refuse, as for an unknown
     /// handler or an overloaded tenant. The other errors are those of [`signal`](Self::signal).
     ///
@@ -78,23 +76,12 @@ impl Mesh {
     pub async fn signal_or_start<J: Job>(
         &self,
         signal: SendSignal,
-        job: Enqueue<J>,
+        job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
-        crate::jobs::effects::may_send()?;
-        let (affinity, spec) = self.enqueuer().place(job.into_untyped()?);
-        let job = NewJob { spec: spec.into(), affinity, claim: false, start: false };
-        let id = job.spec.id;
-        let holder = match self.check_start(&job).await {
-            Ok(()) => self.admin().signal_or_start(signal, job).await?,
-            Err(refusal) => self.admin().signal_or_refuse(signal, job, refusal).await?,
-        };
-        Ok(Ticket::of_request(id, holder))
-    }
-
-    /// Checks that `enqueue` would accept the job that `signal_or_start` may start.
-    pub(crate) async fn check_start(&self, job: &NewJob) -> Result<(), EnqueueError> {
-        let checked = self.enqueuer().deque.send(CheckJob((*job.spec).clone())).await;
-        checked.unwrap_or(Err(EnqueueError::Stopping))
+        may_send()?;
+        let job = job.into_enqueue().into_untyped()?;
+        let id = job.id;
+        Ok(Ticket::of_request(id, self.backend.signal_or_start(signal, job).await?))
     }
 
     /// Runs a flow again from `step`, by discarding that step and all that were stored after it.
@@ -121,58 +108,10 @@ impl Mesh {
     /// ```
     #[doc(alias = "reset")]
     pub async fn rewind(&self, job: impl Into<JobId>, step: &str) -> Result<(), RewindError> {
-        self.admin().rewind(job.into(), step).await
+        self.backend.admin()?.rewind(job.into(), step).await
     }
 
-    /// Returns a stream of a job's states and progress, which ends with its outcome or an error.
-    ///
-    /// The job may run on any node. That node sends a notification for each start, end and progress
-    /// report. Missed notifications are covered by polling the store, so the stream can skip
-    /// intermediate values. To receive every value, use [`output`](Self::output).
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use meshwork::prelude::*;
-    /// use futures_util::StreamExt;
-    /// use meshwork::jobs::JobUpdate;
-    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
-    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
-    ///
-    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
-    /// # let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
-    /// let mut updates = mesh.follow(&ticket);
-    /// while let Some(update) = updates.next().await {
-    ///     if let JobUpdate::Progress(progress) = update? {
-    ///         println!("{} of {}", progress.done, progress.total);
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
-    #[doc(alias = "watch")]
-    pub fn follow<J: Job<Output: Send>>(
-        &self,
-        ticket: &Ticket<J>,
-    ) -> BoxStream<'static, Result<JobUpdate<J::Output>, OutcomeError>> {
-        updates(self.tail(ticket.id(), None))
-    }
-
-    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> TailEvents {
-        events(self.poller().clone(), Some(self.live().clone()), job, from)
-    }
-
-    /// Returns the last 10 failed attempts of a job and its current or final one, oldest first.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store request fails.
-    pub async fn attempts(
-        &self,
-        job: JobId,
-    ) -> Result<Vec<crate::admin::AttemptRecord>, StoreError> {
-        self.admin().attempts(job).await
-    }
-
-    /// Returns the [steps](crate::JobContext::step) that a job has stored, oldest first.
+    /// Returns the [steps](crate::flows::FlowContext::step) that a job has stored, oldest first.
     ///
     /// The list is empty if the job has no steps or is not in the store.
     ///
@@ -190,6 +129,6 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn steps(&self, job: JobId) -> Result<Vec<StepRecord>, StoreError> {
-        self.admin().steps(job).await
+        self.backend.admin()?.steps(job).await
     }
 }

@@ -1,13 +1,13 @@
-//! Sets and lists retention rules through a node's handle.
+//! Sets and lists retention rules through a [`MeshHandle`].
 
 use std::time::Duration;
 
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::retention::policy::{RetentionError, RetentionStatus};
 
-use crate::node::handle::mesh::Mesh;
+use super::MeshHandle;
 
-impl Mesh {
+impl MeshHandle {
     /// Sets how long the mesh keeps the finished jobs that match `selector`. Returns `false` if
     /// exactly this rule was set already.
     ///
@@ -35,7 +35,7 @@ impl Mesh {
         selector: &str,
         age: impl Into<Option<Duration>>,
     ) -> Result<bool, RetentionError> {
-        self.admin().set_retention(selector, age.into()).await
+        self.backend.admin()?.set_retention(selector, age.into()).await
     }
 
     /// Removes the retention rule with this selector. Returns `false` if none was stored.
@@ -48,7 +48,7 @@ impl Mesh {
     /// Returns [`RetentionError`] if the selector is invalid, the rule comes from the settings of a
     /// running node, or the store request fails.
     pub async fn remove_retention(&self, selector: &str) -> Result<bool, RetentionError> {
-        self.admin().remove_retention(selector).await
+        self.backend.admin()?.remove_retention(selector).await
     }
 
     /// Lists the retention rules of the mesh, sorted by selector.
@@ -57,6 +57,6 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails.
     pub async fn retention(&self) -> Result<Vec<RetentionStatus>, StoreError> {
-        self.admin().retention().await
+        self.backend.admin()?.retention().await
     }
 }

@@ -17,8 +17,8 @@ use meshwork_protocol::store::{Lookup, ReadJob, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
-use super::calls::CallError;
-use super::deadlock::withdraw;
+use super::withdraw::withdraw;
+use crate::jobs::calls::CallError;
 
 struct WatchedCall {
     message: JobId,

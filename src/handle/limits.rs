@@ -1,12 +1,12 @@
-//! Sets and lists mesh-wide limits through a node's handle.
+//! Sets and lists mesh-wide limits through a [`MeshHandle`].
 
 use meshwork_actors::admin::LimitError;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::limits::rules::{Limit, LimitStatus, LimitTarget};
 
-use crate::node::handle::mesh::Mesh;
+use super::MeshHandle;
 
-impl Mesh {
+impl MeshHandle {
     /// Sets a limit over all nodes, replacing the one with the same target. Returns `false` if
     /// exactly this limit was set already.
     ///
@@ -41,7 +41,9 @@ impl Mesh {
         target: impl Into<LimitTarget>,
         limit: Limit,
     ) -> Result<bool, LimitError> {
-        Ok(self.invalidate_overview_if(self.admin().set_limit(target.into(), Some(limit)).await?))
+        Ok(self.invalidate_overview_if(
+            self.backend.admin()?.set_limit(target.into(), Some(limit)).await?,
+        ))
     }
 
     /// Removes the limit that has exactly this target. Returns `false` if there was none.
@@ -54,7 +56,7 @@ impl Mesh {
     ///
     /// Returns [`LimitError`] if the pattern is invalid or the store request fails.
     pub async fn remove_limit(&self, target: impl Into<LimitTarget>) -> Result<bool, LimitError> {
-        Ok(self.invalidate_overview_if(self.admin().set_limit(target.into(), None).await?))
+        Ok(self.invalidate_overview_if(self.backend.admin()?.set_limit(target.into(), None).await?))
     }
 
     /// Lists the mesh-wide limits with their current use and backlog, sorted by scope and pattern.
@@ -65,6 +67,6 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails.
     pub async fn limits(&self) -> Result<Vec<LimitStatus>, StoreError> {
-        self.admin().limits(None).await
+        self.backend.admin()?.limits(None).await
     }
 }

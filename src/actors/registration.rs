@@ -1,13 +1,18 @@
-//! Registers a durable actor with all of its messages.
+//! The methods of [`MeshBuilder`] that register durable actors and their messages.
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
 
 use meshwork_actors::request::enqueue::Job;
 
-use super::builder::MeshBuilder;
 use crate::actors::actor::{DurableActor, Handles};
+use crate::actors::codec::CodecOf;
+use crate::actors::message::MessageRunner;
+use crate::handlers::context::DataType;
 use crate::handlers::options::JobOptions;
+use crate::node::{HandlerGroup, HandlerRegistration, MeshBuilder};
 
 /// A durable actor that lists its messages, for [`MeshBuilder::durable_actor`].
 ///
@@ -70,6 +75,56 @@ impl<A> fmt::Debug for MessageList<A> {
 }
 
 impl MeshBuilder {
+    /// Registers the handler with which [durable actors](DurableActor) of type `A` process messages
+    /// of type `M`.
+    ///
+    /// A failing message blocks its actor, so it gets only 5 attempts, with a timeout of 30 s each
+    /// and a backoff from 50 ms to 1 s. If all fail, the message is dead, and the actor continues
+    /// with the next one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// let node = Mesh::builder("bank-1").actor::<Account, Deposit>();
+    /// ```
+    pub fn actor<A: Handles<M>, M: Job>(self) -> Self {
+        let options = JobOptions::new().backoff(Duration::from_millis(50), Duration::from_secs(1));
+        self.actor_with::<A, M>(options.timeout(Duration::from_secs(30)))
+    }
+
+    /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message
+    /// blocks its actor until the handler succeeds or returns a permanent error.
+    ///
+    /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the defaults of ordinary
+    /// jobs: a longer backoff, and a timeout of 15 minutes. Set both the backoff and the timeout.
+    pub fn actor_with<A: Handles<M>, M: Job>(mut self, options: JobOptions) -> Self {
+        self.program.handlers.add_type::<M>();
+        let (max_attempts, limits, needs) = (options.attempts(), options.limits(), Vec::new());
+        let runner = Arc::new(MessageRunner::<A, M>(options, PhantomData));
+        let job = HandlerRegistration {
+            name: M::NAME.into(),
+            queue: M::QUEUE,
+            runner,
+            max_attempts,
+            limits,
+            needs,
+        };
+        let group =
+            HandlerGroup::Actor(A::NAME, DataType::of::<A>(), Arc::new(CodecOf::<A>(PhantomData)));
+        self.program.handlers.add_grouped(job, group);
+        self
+    }
+
     /// Registers every message that the durable actor `A` lists, as [`actor`](Self::actor) does for one.
     ///
     /// If a message needs options of its own, leave it out of the list and register it with

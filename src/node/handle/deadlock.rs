@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use futures_util::FutureExt;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::deadlock::{
     DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX, WaitingCall, WaitingCalls, next_check_delay,
@@ -13,7 +12,6 @@ use meshwork_protocol::durable::deadlock::{
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
 use meshwork_protocol::sorted::SortedSet;
-use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete};
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk,
 };
@@ -111,24 +109,4 @@ async fn record(
     let committed =
         store.call(CommitSerialChunk { change, ..CommitSerialChunk::default() }).await?;
     Ok((calls, committed != Committed::Conflict))
-}
-
-/// Deletes a message unless it runs or has run, and returns `true` if it is gone.
-pub(crate) async fn withdraw(store: &StoreHandle, job: JobId) -> bool {
-    let store = store.clone();
-    let task = async move {
-        store.call(CancelUnstarted { jobs: vec![job] }).await.ok()?;
-        let row = store.call(Lookup { jobs: vec![job] }).await.ok()?.pop()?;
-        if row.state != JobState::Cancelled {
-            return None;
-        }
-        store.call(Delete { jobs: vec![job] }).await.ok()?.pop()
-    };
-    // Spawn the task so that it completes even if the call is dropped. Otherwise the message
-    // could be cancelled but not deleted, and a repeated call would find it.
-    let task = task.boxed().shared();
-    if let Some(arbiter) = Arbiter::try_current() {
-        arbiter.spawn(task.clone().map(drop));
-    }
-    task.await.is_some()
 }

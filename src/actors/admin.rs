@@ -1,18 +1,36 @@
-//! The methods of [`Mesh`] that list and repair durable actors and singletons.
+//! The methods of [`MeshHandle`] that read, list and repair durable actors and singletons.
 
-use meshwork_protocol::durable::address;
+use std::marker::PhantomData;
+
 use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorVersion, SingletonStatus,
 };
+use meshwork_protocol::durable::{Decoded, address};
+use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
 use meshwork_protocol::store::StoreError;
 use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 
 use crate::actors::actor::DurableActor;
-use crate::actors::calls::{StateError, encode, may_edit, to_json, versioned_state};
-use crate::node::handle::mesh::Mesh;
+use crate::actors::codec::{CodecOf, recover};
+use crate::handle::MeshHandle;
+use crate::jobs::effects::is_in_actor;
 
-impl Mesh {
+/// The reason why [`Mesh::actor_state`](MeshHandle::actor_state) has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StateError {
+    /// The state does not match this type and format. The value is the reason.
+    #[error("the actor's state {CANNOT_BE_DECODED}{0}")]
+    NotDecoded(String),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl MeshHandle {
     /// Lists one page of the durable actors that have a state or waiting messages.
     ///
     /// A page has up to `max` actors, and `max` is clamped to between 1 and 500. A page can be
@@ -43,7 +61,7 @@ impl Mesh {
         cursor: Option<ActorCursor>,
         max: usize,
     ) -> Result<ActorPage, StoreError> {
-        self.admin().actors(query, cursor, max).await
+        self.backend.admin()?.actors(query, cursor, max).await
     }
 
     /// Reads the actor with the address `NAME/KEY`, or `None` if it has no state.
@@ -58,7 +76,35 @@ impl Mesh {
         tenant: &Tenant,
         address: &str,
     ) -> Result<Option<ActorDetails>, StoreError> {
-        self.admin().actor(tenant, address).await
+        self.backend.admin()?.actor(tenant, address).await
+    }
+
+    /// Reads the committed state of a durable actor from the store. Returns `None` if the actor has
+    /// no state.
+    ///
+    /// # Errors
+    /// Returns a [`StateError`] if the store fails or the state cannot be decoded.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let tenant = meshwork::Tenant::default_tenant();
+    /// if let Some(account) = mesh.actor_state::<Account>(&tenant, "ada").await? {
+    ///     println!("{} cents", account.cents);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn actor_state<A: DurableActor>(
+        &self,
+        tenant: &Tenant,
+        key: &str,
+    ) -> Result<Option<A>, StateError> {
+        Ok(self.actor_state_versioned(tenant, key).await?.map(|(state, _)| state))
     }
 
     /// Like [`actor_state`](Self::actor_state), but also returns the state's version, which you
@@ -71,7 +117,12 @@ impl Mesh {
         tenant: &Tenant,
         key: &str,
     ) -> Result<Option<(A, ActorVersion)>, StateError> {
-        versioned_state(self.admin(), tenant, key).await
+        let stored = self.backend.admin()?.actor_state(tenant, &address(A::NAME, key)).await?;
+        let version = ActorVersion::of(&stored);
+        let Some(record) = stored.record else { return Ok(None) };
+        let actor = Decoded::load(&CodecOf::<A>(PhantomData), Some(record));
+        let state = recover(actor.map_err(StateError::NotDecoded)?.into_state());
+        Ok(state.map(|state| (state, version)))
     }
 
     /// Replaces the state of an actor if it still has the `expected` version, and returns the new version.
@@ -126,7 +177,10 @@ impl Mesh {
         state: &(impl Serialize + ?Sized),
     ) -> Result<ActorVersion, ActorError> {
         may_edit()?;
-        self.admin().replace_actor(tenant, address, expected, format, &to_json(state)?).await
+        self.backend
+            .admin()?
+            .replace_actor(tenant, address, expected, format, &to_json(state)?)
+            .await
     }
 
     /// Deletes the state and the timers of an actor, if the state still has the `expected` version.
@@ -156,7 +210,7 @@ impl Mesh {
         expected: ActorVersion,
     ) -> Result<(), ActorError> {
         may_edit()?;
-        self.admin().delete_actor(tenant, address, expected).await
+        self.backend.admin()?.delete_actor(tenant, address, expected).await
     }
 
     /// Lists the singletons of the whole mesh that have started at least once, by name.
@@ -164,7 +218,7 @@ impl Mesh {
     /// # Errors
     /// Returns [`StoreError`] if a store request fails.
     pub async fn singletons(&self) -> Result<Vec<SingletonStatus>, StoreError> {
-        self.admin().singletons().await
+        self.backend.admin()?.singletons().await
     }
 
     /// Resets a singleton's counts of crashes and failures, which ends its halt or backoff. Returns
@@ -177,6 +231,25 @@ impl Mesh {
     /// # Errors
     /// Returns [`StoreError`] if a store request fails. It is safe to call again.
     pub async fn resume_singleton(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.invalidate_overview_if(self.admin().resume_singleton(name).await? == Some(true)))
+        Ok(self.invalidate_overview_if(
+            self.backend.admin()?.resume_singleton(name).await? == Some(true),
+        ))
     }
+}
+
+/// Refuses to change a state from inside an actor, because that change would not be part of its commit.
+fn may_edit() -> Result<(), ActorError> {
+    if is_in_actor() { Err(ActorError::InActor) } else { Ok(()) }
+}
+
+fn to_json(state: &(impl Serialize + ?Sized)) -> Result<Box<RawValue>, ActorError> {
+    to_raw_value(state).map_err(|error| ActorError::NotJson(error.to_string()))
+}
+
+/// Encodes a state, and checks that it survives a round trip through JSON.
+fn encode<A: DurableActor>(state: &A) -> Result<Box<RawValue>, ActorError> {
+    let json = to_json(state)?;
+    let checked =
+        serde_json::from_str::<A>(json.get()).and_then(|_| check_options(state, json.get()));
+    checked.map(|()| json).map_err(|error| ActorError::NotJson(error.to_string()))
 }

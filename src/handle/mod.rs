@@ -1,0 +1,78 @@
+//! [`MeshHandle`], which has the methods that a node and a client share.
+//!
+//! Most methods only translate to [`Admin`](meshwork_actors::admin::Admin). [`Backend`] has the
+//! operations in which a node and a client differ. The methods for durable actors and for
+//! subscriptions are in `actors` and `live`.
+
+pub(crate) mod backend;
+mod enqueue;
+mod flows;
+mod jobs;
+mod limits;
+mod nodes;
+mod retention;
+mod search;
+pub(crate) mod stalls;
+pub(crate) mod withdraw;
+
+use std::fmt;
+use std::sync::Arc;
+
+use meshwork_actors::live::handle::Live;
+
+use self::backend::Backend;
+
+/// A handle that enqueues, awaits and manages jobs, through either a node or a client.
+///
+/// [`Mesh`](crate::Mesh) and [`Client`](crate::Client) dereference to this type, so both have all of
+/// its methods. Use it in code that should work with either: a function takes `&MeshHandle`, and a
+/// struct stores the result of `into()`.
+///
+/// The handle is cheap to clone. Its futures are `Send` and run on any tokio runtime that has a
+/// timer.
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::{Client, MeshHandle, prelude::*};
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Welcome(u64);
+/// # impl Job for Welcome { const NAME: &'static str = "welcome"; type Output = (); }
+///
+/// async fn sign_up(jobs: &MeshHandle, user: u64) -> Result<(), EnqueueError> {
+///     jobs.enqueue(Welcome(user)).await?;
+///     Ok(())
+/// }
+///
+/// # async fn example(mesh: Mesh, client: Client) -> Result<(), EnqueueError> {
+/// sign_up(&mesh, 7).await?;
+/// sign_up(&client, 8).await?;
+/// let owned: MeshHandle = client.into();
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct MeshHandle {
+    pub(crate) backend: Arc<dyn Backend>,
+}
+
+impl MeshHandle {
+    /// Returns the untyped handle to the subscriptions.
+    #[doc(hidden)]
+    pub fn live(&self) -> &Live {
+        self.backend.live()
+    }
+
+    /// Reports a change that the next overview must show, if `has_changed` is set. Returns
+    /// `has_changed`.
+    pub(crate) fn invalidate_overview_if(&self, has_changed: bool) -> bool {
+        if has_changed {
+            self.backend.invalidate_overview();
+        }
+        has_changed
+    }
+}
+
+impl fmt::Debug for MeshHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MeshHandle").finish_non_exhaustive()
+    }
+}
