@@ -78,7 +78,7 @@ async fn open(cluster: &SealedMesh, encryption: Encryption) -> Channel {
     let lease =
         cluster.store.call(LeaseOf { node: thief.id().clone() }).await.expect("the store answers");
     let token = lease.and_then(|lease| lease.token()).expect("the thief has registered");
-    endpoint.linker = Some(Arc::new(Linker::new(token, |_| false, cluster.store.lease_of.clone())));
+    endpoint.linker = Some(Arc::new(Linker::new(token, cluster.store.lease_of.clone())));
     let stream = connect(&TcpConnector, cluster.nodes[0].steal_addr()).await.expect("a connection");
     endpoint.initiate(Port::Steal, stream).await.expect("a handshake").0
 }

@@ -121,7 +121,7 @@ impl Gauges<'_> {
     }
 
     fn of_mesh(&mut self, overview: &Overview, age: Duration) -> fmt::Result {
-        let items = AttentionKind::all().map(|kind| {
+        let items = AttentionKind::ALL.into_iter().map(|kind| {
             let items = overview.attention.iter().filter(|item| item.kind == kind).count();
             (vec![("kind", kind.name())], items as f64)
         });

@@ -318,7 +318,6 @@ impl JobWiring {
                 identity: w.writes("LeaseKeeper", &shared.identity),
                 metrics: w.writes("LeaseKeeper", &shared.metrics),
                 load: w.reads("LeaseKeeper", &shared.load),
-                linker: w.writes("LeaseKeeper", &shared.linker),
             };
             move |_| LeaseKeeper::new(machines.leases, setup, recipients.lease_keeper)
         });

@@ -194,13 +194,9 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     let NodeParts { identity, metrics, store, links, deaths, reports, .. } = parts;
     let (live, commands) = Live::channel(w.writes("LiveHub", &metrics));
     let table = Arc::<ArcSwap<MemberTable>>::default();
-    let members = Arc::clone(&table);
     let token = identity.process.token.expect("a starting node draws a token");
     let linker = Arc::new(Linker::new(
         token,
-        move |peer| {
-            members.load().get(&peer.node).is_some_and(|it| it.generation == peer.generation)
-        },
         store.lease_of.clone(),
     ));
     let shared = Shared {

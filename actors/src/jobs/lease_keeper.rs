@@ -28,7 +28,6 @@ use std::sync::Arc;
 use crate::runtime::fair::FairContext;
 use crate::runtime::task::{join_few, spawn};
 use crate::store::health::StoreHealth;
-use crate::transport::linker::Linker;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::audit::Audit;
@@ -127,8 +126,6 @@ pub struct Setup {
     /// The node's load. The lease keeper reads it to learn whether the node has held jobs since the
     /// last check.
     pub load: Arc<LoadCell>,
-    /// Receives the listings of the leases.
-    pub linker: Arc<Linker>,
 }
 
 /// The actor that renews this node's lease and reaps expired leases.
@@ -478,7 +475,6 @@ impl Handler<LeaseInput> for LeaseKeeper {
     fn handle(&mut self, LeaseInput(input): LeaseInput, ctx: &mut Self::Context) {
         self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
-            self.setup.linker.group().handle_leases(leases);
             let addresses = leases.iter().filter_map(|row| Some((row.owner.clone(), row.gossip?)));
             self.recipients.listed.do_send(LeasesListed(addresses.collect()));
             let processes = leases.iter().filter_map(|row| Some((&row.owner, row.local_name()?)));

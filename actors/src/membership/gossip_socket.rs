@@ -250,7 +250,7 @@ impl StreamHandler<RawDatagram> for GossipSocket {
                     .endpoint
                     .linker
                     .iter()
-                    .any(|linker| !linker.accepts(&it.datagram.from, it.group)) =>
+                    .any(|linker| !linker.group().accepts(it.group)) =>
             {
                 metrics.datagrams_of_other_mesh.increment();
                 tracing::debug!(%from, "dropped a datagram of another link group");

@@ -197,7 +197,8 @@ impl Endpoint {
                 let checks = [own_check, channel.expect().await?];
                 linker.group().link(theirs, checks)
             }
-            None => linker.check_without_token(&peer).await,
+            // `doctor` and starting nodes have no lease yet, and need only the handshake.
+            None => Err(StreamError::DatabaseUnconfirmed),
         };
         verdict.inspect_err(|refusal| linker.report(&peer, refusal))?;
         Ok((channel, peer))

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
-use meshwork_protocol::id::Generation;
 use meshwork_protocol::member::process::ProcessToken;
 use meshwork_protocol::store::{LeaseOf, LeaseRow};
 use meshwork_protocol::transport::link_group::LinkGroup;
@@ -31,7 +30,6 @@ const WARN_EVERY: Duration = Duration::from_secs(30);
 /// Checks that peers use this node's database.
 pub struct Linker {
     group: Mutex<LinkGroup>,
-    is_member: Box<dyn Fn(&Sender) -> bool + Send + Sync>,
     lease_of: StoreRecipient<LeaseOf>,
     lookups: Semaphore,
     warnings: Mutex<Throttle>,
@@ -44,16 +42,13 @@ impl fmt::Debug for Linker {
 }
 
 impl Linker {
-    /// Creates the linker of the node that has registered with `token`. `is_member` returns whether
-    /// the member table has this generation of a peer.
+    /// Creates the linker of the node that has registered with `token`.
     pub fn new(
         token: ProcessToken,
-        is_member: impl Fn(&Sender) -> bool + Send + Sync + 'static,
         lease_of: StoreRecipient<LeaseOf>,
     ) -> Self {
         Self {
             group: Mutex::new(LinkGroup::new(token)),
-            is_member: Box::new(is_member),
             lease_of,
             lookups: Semaphore::new(LOOKUPS_MAX),
             warnings: Mutex::new(Throttle::new(WARN_EVERY)),
@@ -64,39 +59,13 @@ impl Linker {
         self.group.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether `peer` is known to use this node's database. `group` is the link group that
-    /// the peer sent.
-    ///
-    /// A peer of wire version 6 sends no group. Such a peer is accepted if it is in the member
-    /// table, because the table's records come only from accepted peers.
-    pub(crate) fn accepts(&self, peer: &Sender, group: Option<ProcessToken>) -> bool {
-        match group {
-            Some(group) => self.group().accepts(group),
-            None => (self.is_member)(peer),
-        }
-    }
-
     /// Checks a peer whose group differs from this node's.
     pub(super) async fn check(&self, peer: &Sender, theirs: Credentials) -> PeerCheck {
-        if self.accepts(peer, Some(theirs.group)) {
+        if self.group().accepts(theirs.group) {
             return PeerCheck::Linked;
         }
         let lease = self.look_up(peer).await;
         lease.map_or(PeerCheck::Unavailable, |lease| LinkGroup::check(theirs, lease.as_ref()))
-    }
-
-    /// Checks a peer that sent no credentials in its handshake.
-    pub(super) async fn check_without_token(&self, peer: &Sender) -> Result<(), StreamError> {
-        if self.accepts(peer, None) {
-            return Ok(());
-        }
-        // Refuse `doctor` and starting nodes without a lookup. They have no lease, and need only
-        // the handshake.
-        if peer.generation == Generation::default() {
-            return Err(StreamError::DatabaseUnconfirmed);
-        }
-        let lease = self.look_up(peer).await?;
-        self.group().check_without_token(peer, lease.as_ref())
     }
 
     /// Logs that `peer` was refused, if the reason is that the two nodes use different copies of
@@ -115,11 +84,12 @@ impl Linker {
         }
     }
 
-    async fn look_up(&self, peer: &Sender) -> Result<Option<LeaseRow>, StreamError> {
+    /// Reads the lease of `peer`. Returns `None` if the store does not answer in time.
+    async fn look_up(&self, peer: &Sender) -> Option<Option<LeaseRow>> {
         let lookup = async {
             let _permit = self.lookups.acquire().await;
             self.lease_of.call(LeaseOf { node: peer.node.clone() }).await.ok()
         };
-        timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten().ok_or(StreamError::DatabaseUnconfirmed)
+        timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten()
     }
 }

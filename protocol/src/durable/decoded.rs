@@ -155,7 +155,6 @@ impl Decoded {
             stored.unknown = saved.find_unknown(codec, &stored, &seen)?;
         }
         stored.accepted = seen.accepted();
-        stored.guarded = !stored.accepted.is_empty();
         let record = stored.to_json();
         if record.len() > RECORD_BYTES_MAX {
             return Err(format!(

@@ -48,22 +48,13 @@ pub enum HostFrame {
 impl HostFrame {
     /// Returns the payload for the other node.
     pub fn encode(&self) -> Vec<u8> {
-        let mut payload = codec::encode(self);
-        if let Self::Call { message, .. } = self {
-            payload.extend(message.inherits.number());
-        }
-        payload
+        codec::encode(self)
     }
 
     /// Decodes a payload, and ignores any bytes that a newer version has appended. Returns `None`
     /// for an unknown kind of frame.
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        let (mut frame, end) =
-            codec::decode_first::<Self, { 2 * PARCEL_BYTES_MAX }>(payload).ok()?;
-        if let (Self::Call { message, .. }, Some(number)) = (&mut frame, payload.get(end)) {
-            message.inherits = Inherits::from_number(*number);
-        }
-        Some(frame)
+        Some(codec::decode_first::<Self, { 2 * PARCEL_BYTES_MAX }>(payload).ok()?.0)
     }
 }
 
@@ -94,9 +85,7 @@ pub struct WireMessage {
     metadata: Option<String>,
     backoff: Option<(Duration, Duration)>,
     timeout: Option<Duration>,
-    /// The options that the receiver fills in, because the sender lacks the handler. They are one
-    /// optional byte after the frame, which older nodes ignore.
-    #[serde(skip)]
+    /// The options that the receiver fills in, because the sender lacks the handler.
     inherits: Inherits,
 }
 

@@ -64,16 +64,13 @@ pub struct StoredActor {
     /// users' data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shelf: Option<ShelvedFields>,
-    /// Whether nodes of version 0.1.3 apply their own check for renamed fields.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub guarded: bool,
 }
 
 impl StoredActor {
     /// Returns a record without any information about the fields that its writer knew.
     pub(super) fn new(format: u32, state: Box<RawValue>, timers: Timers) -> Self {
         let (unknown, accepted) = Default::default();
-        Self { format, state, timers, unknown, accepted, shelf: None, guarded: false }
+        Self { format, state, timers, unknown, accepted, shelf: None }
     }
 
     /// Returns the stored text.
@@ -88,8 +85,7 @@ impl StoredActor {
 pub enum TimerEntry {
     /// A timer that fires once, as the message with this id.
     Once(JobId),
-    /// A repeating timer. Version 0.1.2 cannot read this form, and so leaves the actor to newer
-    /// nodes.
+    /// A repeating timer.
     Repeating {
         /// The id of the timer's next message.
         message: JobId,

@@ -174,8 +174,8 @@ impl Turn {
 
     fn next(self: Box<Self>, now: Instant, mut data: TurnData) -> Action {
         let spec = &self.message().0.spec;
-        // Version 0.1.2 fires a timer without checking that the record still lists it, so such a
-        // message is checked here.
+        // A store may hold messages of timers that version 0.1.2 fired without checking that the
+        // record still listed them, so they are checked here.
         let is_unchecked = TimerOrigin::Timer.matches(&spec.origin);
         // Skip a fired timer's message if the actor has no record. Firing a timer writes a record,
         // so the actor must have been deleted since.

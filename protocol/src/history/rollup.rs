@@ -190,7 +190,7 @@ pub struct Rollup {
     /// quick failures would look like a slowdown.
     pub(super) nodes: HandlerTable<RunTotals>,
     /// The outcome counts of each (handler, queue) pair that was merged into an overflow row of
-    /// `queues`. A node of version 0.1.2 drops this field when it rewrites the rollup.
+    /// `queues`.
     pub(super) folded: HandlerTable<OutcomeCounts>,
     /// The peak backlogs by handler and queue. An empty name means all handlers or all queues.
     /// Queues peak at different times, so these cannot be summed from `queues`.

@@ -23,7 +23,7 @@ impl Default for HandlerDefaults {
 
 /// Which options a new job inherits from the [`HandlerDefaults`]. The job's own values for these
 /// options are only placeholders.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Inherits {
     /// Whether the job inherits its queue.
     pub queue: bool,
@@ -43,8 +43,4 @@ impl Inherits {
         self.any().then(|| u8::from(self.queue) + 2 * u8::from(self.attempts))
     }
 
-    /// Decodes the bit mask that [`number`](Self::number) returns.
-    pub(crate) fn from_number(number: u8) -> Self {
-        Self { queue: number & 1 != 0, attempts: number & 2 != 0 }
-    }
 }

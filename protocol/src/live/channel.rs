@@ -122,16 +122,11 @@ impl Incoming {
 pub(super) struct PeerChannel {
     peer: NodeId,
     sequence: u64,
-    /// Whether the peer has sent a numbered frame, which shows that its release supports them.
-    pub(super) is_numbered: bool,
     outgoing: Outgoing,
     /// The receive state for each of the peer's frame sequences, oldest first.
     incoming: Vec<Incoming>,
     /// The receipt for the frame that was handled last.
     handled: Option<FrameReceipt>,
-    /// The number of unnumbered frames to ignore, because they are copies of numbered frames that
-    /// have already arrived.
-    copies: usize,
     /// For each subject, the frame number of an `Unsubscribe` that the peer is not yet known to
     /// have handled.
     unsubscribed: SortedMap<Subject, u64>,
@@ -143,11 +138,9 @@ impl PeerChannel {
         Self {
             peer,
             sequence,
-            is_numbered: false,
             outgoing: Outgoing::default(),
             incoming: Vec::new(),
             handled: None,
-            copies: 0,
             unsubscribed: SortedMap::new(),
             active_at: now,
         }
@@ -155,26 +148,21 @@ impl PeerChannel {
 
     pub(super) fn send(&mut self, now: Instant, frame: HubFrame, effects: &mut Effects) {
         self.active_at = now;
-        let (as_numbered, as_plain) = match frame {
+        let frame = match frame {
             // These frames need no numbers, because a client has only one route and handles their
             // loss itself.
-            HubFrame::Forward(..) | HubFrame::Forwarded(_) => (false, true),
-            // Send both forms. The subscriber sends the first frame, so it cannot know yet whether
-            // the node's release supports numbered frames.
-            HubFrame::Subscribe(_) | HubFrame::Unsubscribe(_) => (true, true),
-            HubFrame::Hello(_) | HubFrame::Goodbye(_) | HubFrame::Refused(_) => (true, false),
-            _ => (self.is_numbered, !self.is_numbered),
+            HubFrame::Forward(..) | HubFrame::Forwarded(_) => frame,
+            _ => HubFrame::Numbered(self.number(now, &frame)),
         };
-        if as_numbered {
-            let numbered = self.number(now, &frame, as_plain);
-            effects.push_back(self.route(HubFrame::Numbered(numbered), false));
-        }
-        if as_plain {
-            effects.push_back(self.route(frame, false));
-        }
+        effects.push_back(self.route(frame, false));
     }
 
-    fn number(&mut self, now: Instant, frame: &HubFrame, has_copy: bool) -> NumberedFrame {
+    /// Returns whether the peer has sent a numbered frame on this channel.
+    pub(super) fn has_answered(&self) -> bool {
+        !self.incoming.is_empty()
+    }
+
+    fn number(&mut self, now: Instant, frame: &HubFrame) -> NumberedFrame {
         let outgoing = &mut self.outgoing;
         if let HubFrame::Unsubscribe(subject) = frame {
             self.unsubscribed.insert(subject.clone(), outgoing.next);
@@ -193,7 +181,6 @@ impl PeerChannel {
             number: outgoing.next,
             oldest: outgoing.oldest(),
             handled: self.handled,
-            has_copy,
             is_relayed: false,
             frame: LivePayload(codec::encode(frame)),
         };
@@ -214,8 +201,6 @@ impl PeerChannel {
         self.active_at = now;
         match frame {
             HubFrame::Numbered(numbered) => {
-                self.is_numbered = true;
-                self.copies += usize::from(numbered.has_copy);
                 self.outgoing.confirm(now, self.count_of(numbered.handled));
                 self.sequence_of_peer(numbered.sequence).push(now, numbered);
             }
@@ -225,18 +210,7 @@ impl PeerChannel {
                     self.outgoing.doubt(RECEIPT_DELAY);
                 }
             }
-            HubFrame::Subscribe(_) | HubFrame::Unsubscribe(_) if self.copies > 0 => {
-                self.copies -= 1;
-            }
-            HubFrame::Forward(..) | HubFrame::Forwarded(_) => return Some(frame),
-            _ => {
-                // An unnumbered frame means that the peer does not support numbered ones, for
-                // example after a rollback. Stop numbering and resending.
-                self.is_numbered = false;
-                self.outgoing.forget_below(u64::MAX);
-                self.unsubscribed.clear();
-                return Some(frame);
-            }
+            _ => return Some(frame),
         }
         None
     }
@@ -314,7 +288,7 @@ impl PeerChannel {
         let bytes_max = if self.outgoing.rounds < 3 { RESEND_BYTES } else { 0 };
         let (mut next, mut bytes) = (oldest, 0);
         for (sent, _) in &self.outgoing.unconfirmed {
-            let again = NumberedFrame { oldest, is_relayed, has_copy: false, ..sent.clone() };
+            let again = NumberedFrame { oldest, is_relayed, ..sent.clone() };
             effects.push_back(self.route(HubFrame::Numbered(again), is_relayed));
             (next, bytes) = (next + 1, bytes + sent.frame.weight());
             if bytes >= bytes_max {

@@ -79,8 +79,6 @@ pub struct NumberedFrame {
     /// A piggybacked receipt for the opposite direction: the frames that the sender had handled
     /// when it created this frame.
     pub handled: Option<FrameReceipt>,
-    /// Whether an unnumbered copy follows, in case the receiver does not support numbered frames.
-    pub has_copy: bool,
     /// Whether the frame was sent through the store regardless of any direct link. If so, its
     /// receipt goes through the store too.
     pub is_relayed: bool,
@@ -88,7 +86,7 @@ pub struct NumberedFrame {
     pub frame: LivePayload,
 }
 
-/// A message between two hubs. A hub of release 0.1.3 ignores `Numbered` and the later variants.
+/// A message between two hubs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubFrame {
     /// Registers or renews the sender's subscriptions. The answer is [`HubFrame::Positions`].

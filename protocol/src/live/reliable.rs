@@ -65,7 +65,8 @@ impl ReliableHub {
         let mut is_resent = false;
         if let Some(channel) = self.channels.by_peer.get_mut(peer) {
             channel.lost(now, &mut self.effects);
-            is_resent = channel.is_numbered;
+            // A peer that has never answered is probably gone, so the hub does not wait for it.
+            is_resent = channel.has_answered();
         }
         self.hub.lost(now, peer, returned, is_resent);
     }

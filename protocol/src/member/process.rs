@@ -24,7 +24,7 @@ impl ProcessToken {
 /// be missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessId {
-    /// Identifies the process to its peers. A node of wire version 6 has no token.
+    /// Identifies the process to its peers. Leases that early releases stored have no token.
     pub token: Option<ProcessToken>,
     /// The name by which other processes on the same machine can check whether it has exited.
     pub local_name: Option<String>,

@@ -87,10 +87,9 @@ pub enum AttentionKind {
 }
 
 impl AttentionKind {
-    /// The first nine kinds only. The array cannot grow, because its length is part of a released
-    /// type. Use [`all`](Self::all) instead.
+    /// All kinds.
     #[doc(hidden)]
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 17] = [
         Self::Store,
         Self::NoNodes,
         Self::FailingNode,
@@ -100,12 +99,6 @@ impl AttentionKind {
         Self::PausedQueue,
         Self::MissedSchedule,
         Self::Limit,
-    ];
-
-    /// Iterates over all kinds.
-    #[doc(hidden)]
-    pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([
             Self::HaltedFlow,
             Self::UnreadableActor,
             Self::FailingSingleton,
@@ -114,8 +107,7 @@ impl AttentionKind {
             Self::StalledQueue,
             Self::AbsentSingleton,
             Self::DeadCompensation,
-        ])
-    }
+    ];
 
     /// Returns the name of the kind, as shown in JSON and metrics.
     pub const fn name(self) -> &'static str {

@@ -92,15 +92,15 @@ pub struct Census {
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
     /// For each queue whose due jobs wait for no known reason, the time when this was first seen.
-    /// `None` if the counting node is of an older version, which does not check for stuck work.
-    pub backlogs: Option<SortedMap<QueueName, u64>>,
+    #[serde(default)]
+    pub backlogs: SortedMap<QueueName, u64>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest open database snapshot.
     pub oldest_snapshot_ms: Option<u64>,
-    /// The number of due jobs by handler and queue. `None` if the counting node is of an older
-    /// version, which does not provide it.
-    pub due: Option<HandlerTable<u64>>,
+    /// The number of due jobs by handler and queue.
+    #[serde(default)]
+    pub due: HandlerTable<u64>,
     /// When each attention item was first seen. Each census inherits these times from the previous
     /// one.
     #[serde(default)]
@@ -160,21 +160,22 @@ impl Census {
             unreadable_actors: findings.unreadable_actors,
             absent: findings.absent,
             blockers: Vec::new(),
-            backlogs: Some(SortedMap::new()),
+            backlogs: SortedMap::new(),
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
-            due: Some(findings.due),
+            due: findings.due,
             onsets: SortedMap::new(),
         }
     }
 
     /// Returns the backlog as a delta for the history, unless the census is outdated.
     pub(super) fn backlog(&self, now_ms: u64) -> Option<Rollup> {
+        if self.is_outdated(now_ms) {
+            return None;
+        }
         let mut rollup = Rollup::default();
         (rollup.at_ms, rollup.is_counted) = (now_ms, true);
-        for (handler, queue, jobs) in
-            self.due.as_ref().filter(|_| !self.is_outdated(now_ms))?.iter()
-        {
+        for (handler, queue, jobs) in self.due.iter() {
             rollup.queues.update(handler, queue, |it| it.due += jobs);
         }
         Some(rollup)

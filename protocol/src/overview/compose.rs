@@ -224,11 +224,6 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     let mut listed = SortedMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
     for item in &mut items {
-        // Use the message as the title if the item comes from an older node, which stores no
-        // titles.
-        if item.title.is_empty() {
-            item.title.clone_from(&item.message);
-        }
         let subject = item.subject();
         let seen =
             [&census.onsets, &facts.onsets].into_iter().filter_map(|it| it.get(&subject).copied());

@@ -46,7 +46,7 @@ pub fn backlogs(
 }
 
 fn seen_since(census: &Census, row: &QueueOverview) -> Option<u64> {
-    census.backlogs.as_ref()?.get(&row.queue).copied()
+    census.backlogs.get(&row.queue).copied()
 }
 
 /// Describes why jobs that have been due for `age_ms` do not start. Returns `None` if they may just

@@ -484,7 +484,7 @@ fn stalled_queue_is_reported_with_its_cause() {
         let mut facts = facts(vec![node], 1);
         let census = Arc::make_mut(facts.census.as_mut().unwrap());
         census.queues[0].oldest_due_age_ms = Some(age_ms);
-        census.backlogs = Some([(queue("mail", 0).queue, NOW_MS - age_ms)].into());
+        census.backlogs = [(queue("mail", 0).queue, NOW_MS - age_ms)].into();
         facts.paused.extend(is_paused.then(|| (queue("mail", 0).queue, NOW_MS)));
         let items = compose(&facts, &Viewpoint::default()).attention;
         items.into_iter().find(|it| it.kind == AttentionKind::StalledQueue).map(|it| it.message)
@@ -515,7 +515,7 @@ fn a_queue_that_was_just_resumed_is_not_stalled() {
         let census = Arc::make_mut(facts.census.as_mut().unwrap());
         census.counted_ms = NOW_MS + 1_000 * second;
         let backlogs = stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, census);
-        census.backlogs = Some(backlogs);
+        census.backlogs = backlogs;
         facts.paused.clear();
         assert_eq!(messages(&facts).len(), items, "second {second}");
     }

@@ -54,8 +54,7 @@ pub struct NodeReport {
     /// The attempts of the busiest queues, by name.
     pub queues: Vec<(QueueName, AttemptCounts)>,
     /// The queues that are making progress: one of their jobs has ended a run within
-    /// [`MOVING_WINDOW`], with any outcome. `None` if there are too many such queues, and in the
-    /// reports of older versions.
+    /// [`MOVING_WINDOW`], with any outcome. `None` if there are too many such queues.
     pub moving: Option<Vec<QueueName>>,
     /// The kinds of jobs that the node leaves to its peers, because they fail on this node.
     pub quarantined: Vec<JobScope>,
@@ -64,7 +63,8 @@ pub struct NodeReport {
     pub exclusions: Vec<Exclusion>,
     /// The latest failed attempt.
     pub last_error: Option<LastError>,
-    /// The number of nodes that this one is linked to. Older versions do not report it.
+    /// The number of nodes that this one is linked to. `None` in a report that an early
+    /// release stored.
     pub links: Option<u32>,
     /// The live nodes that this node is not linked to, sorted by name.
     pub unlinked: Vec<NodeId>,

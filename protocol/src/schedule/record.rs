@@ -126,8 +126,7 @@ pub struct ScheduleRecord {
     /// The most recent tick that was skipped.
     pub last_skipped_ms: Option<u64>,
     /// Set if the latest run enqueued nothing because its unique key was taken. Holds the time of
-    /// that run and the existing job with the key. Nodes of earlier releases ignore and drop this
-    /// field.
+    /// that run and the existing job with the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate: Option<ScheduleRun>,
 }

@@ -156,8 +156,8 @@ pub fn plan(
     TickPlan { skipped, cursor_ms: ticks.last().copied().unwrap_or(from), ticks }
 }
 
-/// Returns the id of a tick's job. Nodes that predate stored schedules derive the same id, and rely
-/// on it to avoid duplicates, so it must never change.
+/// Returns the id of a tick's job. Stores hold jobs with these ids, which prevent duplicates, so
+/// the derivation must never change.
 pub fn job_id(handler: &str, name: &str, tick_ms: u64) -> JobId {
     let hash = xxh3_128(format!("{tick_ms} {handler} {name}").as_bytes()).to_be_bytes();
     let mut random = [0; 10];

@@ -39,8 +39,8 @@ pub const STALE_PINGS_RATE_MAX: u32 = 16;
 pub struct IncomingDatagram {
     /// The message.
     pub datagram: Datagram,
-    /// The sender's [link group](super::link_group), unless the sender has wire version 6.
-    pub group: Option<ProcessToken>,
+    /// The sender's [link group](super::link_group).
+    pub group: ProcessToken,
     /// The encryption key, if the datagram was encrypted.
     pub key: Option<KeyId>,
 }
@@ -85,7 +85,7 @@ impl Datagrams {
         message: &[u8],
         nonce: impl FnOnce() -> Nonce,
     ) -> Vec<u8> {
-        let message = datagram::with_group(self.label.version, message, group);
+        let message = datagram::with_group(message, group);
         let message = self.label.version.extend(message, DATAGRAM_BODY_BYTES_MAX + GROUP_BYTES);
         let Some(key) = keyring.sending_key() else {
             return [&datagram::header(None, self.label)[..], &message].concat();

@@ -97,11 +97,7 @@ impl Local {
     fn hello_frame(&self, noise: Option<&mut Noise>) -> Vec<u8> {
         let sends_with = self.keyring.sends_with();
         let (mesh, from, version) = (self.mesh, self.me.clone(), self.mesh.version);
-        let hello = if version.has_groups() {
-            codec::encode(&Hello { mesh, from, sends_with, credentials: self.credentials })
-        } else {
-            codec::encode(&(mesh, from, sends_with))
-        };
+        let hello = codec::encode(&Hello { mesh, from, sends_with, credentials: self.credentials });
         let hello = version.extend(hello, HELLO_BYTES_MAX);
         let payload = match noise {
             Some(noise) => [&prefix(version, Some(noise.key))[..], &noise.write(&hello)].concat(),
@@ -158,9 +154,9 @@ impl Initiator {
         let hello = match ((byte, message), &mut self.noise) {
             ((CLEAR, []), Some(noise)) => return Err(StreamError::KeyRefused(noise.key)),
             ((CLEAR, []), None) => return Err(StreamError::KeyRequired),
-            ((CLEAR, hello), None) => versions.decode_hello(hello)?,
+            ((CLEAR, hello), None) => versions.decode(hello)?,
             ((byte, message), Some(noise)) if byte == noise.key.byte() => {
-                versions.decode_hello(&noise.read(message).ok_or(StreamError::Unauthentic)?)?
+                versions.decode(&noise.read(message).ok_or(StreamError::Unauthentic)?)?
             }
             _ => return Err(StreamError::Unauthentic),
         };
@@ -197,7 +193,7 @@ impl Responder {
             (CLEAR, hello) => Ok(Self {
                 noise: None,
                 versions,
-                peer: versions.decode_hello(hello)?,
+                peer: versions.decode(hello)?,
                 fingerprint: None,
             }),
             (byte, message) => {
@@ -215,7 +211,7 @@ impl Responder {
                 Ok(Self {
                     noise: Some(noise),
                     versions,
-                    peer: versions.decode_hello(&hello)?,
+                    peer: versions.decode(&hello)?,
                     fingerprint: Some(xxh3_64(message)),
                 })
             }
@@ -346,14 +342,6 @@ struct Versions {
 impl Versions {
     fn decode<T: DeserializeOwned>(self, message: &[u8]) -> Result<T, StreamError> {
         Ok(self.theirs.decode::<T, FRAME_DECODE_BYTES_MAX>(message)?)
-    }
-
-    fn decode_hello(self, message: &[u8]) -> Result<Hello, StreamError> {
-        if self.theirs.has_groups() {
-            return self.decode(message);
-        }
-        let (mesh, from, sends_with) = self.decode(message)?;
-        Ok(Hello { mesh, from, sends_with, credentials: None })
     }
 
     /// Returns the contents of the confirmation.

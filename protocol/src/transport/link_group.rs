@@ -15,11 +15,8 @@
 
 use std::collections::VecDeque;
 
-use crate::id::{Generation, NodeId};
 use crate::member::process::ProcessToken;
-use crate::sorted::SortedMap;
 use crate::store::LeaseRow;
-use crate::wire::datagram::Sender;
 use crate::wire::stream::{Credentials, PeerCheck, StreamError};
 
 /// How many of its former link groups a node still accepts. Forgetting a group is harmless: a peer
@@ -33,9 +30,6 @@ pub struct LinkGroup {
     /// The groups that have merged into the current one, newest first. Their other nodes may not
     /// have learned of the merge yet.
     former: VecDeque<ProcessToken>,
-    /// The generation and renewal count of each lease that has no token, from the first time that
-    /// this node listed the leases.
-    first_listing: Option<SortedMap<NodeId, (Generation, u64)>>,
 }
 
 impl LinkGroup {
@@ -85,43 +79,11 @@ impl LinkGroup {
         }
         Ok(())
     }
-
-    /// Records a listing of the leases, for [`check_without_token`](Self::check_without_token).
-    pub fn handle_leases(&mut self, leases: &[LeaseRow]) {
-        self.first_listing.get_or_insert_with(|| {
-            let leases = leases.iter().filter(|lease| lease.token().is_none());
-            leases.map(|it| (it.owner.node.clone(), (it.owner.generation, it.renewals))).collect()
-        });
-    }
-
-    /// Checks whether a peer of wire version 6, which has no token, uses this node's database. The
-    /// peer's lease must have begun or been renewed since this node first listed the leases. A
-    /// lease that was only copied from another database never changes.
-    ///
-    /// # Errors
-    /// Returns the reason why this node must not link with the peer.
-    pub fn check_without_token(
-        &self,
-        peer: &Sender,
-        lease: Option<&LeaseRow>,
-    ) -> Result<(), StreamError> {
-        let lease =
-            lease.filter(|it| it.token().is_none() && it.owner.generation >= peer.generation);
-        let lease = lease.ok_or(StreamError::DatabaseCopy)?;
-        let current = (peer.generation, lease.renewals);
-        let has_advanced =
-            self.first_listing.as_ref().is_some_and(|first| first.get(&peer.node) < Some(&current));
-        let is_held = lease.owner.generation == peer.generation && !lease.reaped;
-        if is_held && has_advanced { Ok(()) } else { Err(StreamError::DatabaseUnconfirmed) }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Owner;
-    use crate::job::handlers::HandlersDigest;
-    use crate::member::process::ProcessId;
     use crate::wire::stream::StreamError::{DatabaseCopy, DatabaseUnconfirmed};
 
     #[test]
@@ -143,35 +105,4 @@ mod tests {
         }
     }
 
-    #[test]
-    fn peer_without_a_token_is_accepted_only_if_its_lease_is_new_or_was_renewed() {
-        let peer = Sender { node: NodeId::new("a").unwrap(), generation: Generation(2) };
-        let lease = |generation, renewals| LeaseRow {
-            owner: Owner { node: peer.node.clone(), generation: Generation(generation) },
-            renewals,
-            reaped: false,
-            gossip: None,
-            process: None,
-            handlers: HandlersDigest(0),
-            term: None,
-        };
-        let process = Some(ProcessId { token: Some(ProcessToken::default()), local_name: None });
-        for (first, current, verdict) in [
-            (Some(lease(2, 7)), Some(lease(2, 8)), Ok(())),
-            (Some(lease(1, 7)), Some(lease(2, 0)), Ok(())),
-            (None, Some(lease(2, 0)), Ok(())),
-            (Some(lease(2, 7)), Some(lease(2, 7)), Err(DatabaseUnconfirmed)),
-            (None, Some(LeaseRow { reaped: true, ..lease(2, 7) }), Err(DatabaseUnconfirmed)),
-            (None, Some(lease(3, 0)), Err(DatabaseUnconfirmed)),
-            (None, Some(lease(1, 8)), Err(DatabaseCopy)),
-            (None, Some(LeaseRow { process, ..lease(2, 8) }), Err(DatabaseCopy)),
-            (None, None, Err(DatabaseCopy)),
-        ] {
-            let mut group = LinkGroup::default();
-            assert!(group.check_without_token(&peer, current.as_ref()).is_err());
-            group.handle_leases(first.as_slice());
-            group.handle_leases(current.as_slice());
-            assert_eq!(group.check_without_token(&peer, current.as_ref()), verdict, "{current:?}");
-        }
-    }
 }

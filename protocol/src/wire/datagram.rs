@@ -213,8 +213,8 @@ pub(crate) fn split_header(
 }
 
 /// Appends the sender's link group to an encoded message.
-pub(crate) fn with_group(version: WireVersion, message: &[u8], group: ProcessToken) -> Vec<u8> {
-    if version.has_groups() { [message, &codec::encode(&group)].concat() } else { message.to_vec() }
+pub(crate) fn with_group(message: &[u8], group: ProcessToken) -> Vec<u8> {
+    [message, &codec::encode(&group)].concat()
 }
 
 /// Builds an unencrypted datagram of the default link group, for tests and the simulator.
@@ -224,7 +224,7 @@ pub(crate) fn with_group(version: WireVersion, message: &[u8], group: ProcessTok
 /// [`DatagramWriter`].
 pub fn to_clear(label: impl Into<Label>, message: &[u8]) -> Vec<u8> {
     let label: Label = label.into();
-    let payload = with_group(label.version, message, ProcessToken::default());
+    let payload = with_group(message, ProcessToken::default());
     let bytes = [&header(None, label)[..], &payload].concat();
     assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
     bytes
@@ -237,23 +237,19 @@ pub fn to_clear(label: impl Into<Label>, message: &[u8]) -> Vec<u8> {
 pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError> {
     match split_header(mesh.into(), bytes)? {
         (version, CLEAR, payload) => match decode(version, payload)? {
-            (_, Some(group)) if group != ProcessToken::default() => Err(DatagramError::OtherMesh),
+            (_, group) if group != ProcessToken::default() => Err(DatagramError::OtherMesh),
             (datagram, _) => Ok(datagram),
         },
         (_, key, _) => Err(DatagramError::Key(key)),
     }
 }
 
-/// Decodes a message, and its sender's link group if this wire version has one.
+/// Decodes a message and its sender's link group.
 pub(crate) fn decode(
     version: WireVersion,
     payload: &[u8],
-) -> Result<(Datagram, Option<ProcessToken>), DatagramError> {
-    if !version.has_groups() {
-        return Ok((version.decode::<_, DATAGRAM_DECODE_BYTES_MAX>(payload)?, None));
-    }
-    let (datagram, group) = version.decode::<_, DATAGRAM_DECODE_BYTES_MAX>(payload)?;
-    Ok((datagram, Some(group)))
+) -> Result<(Datagram, ProcessToken), DatagramError> {
+    Ok(version.decode::<_, DATAGRAM_DECODE_BYTES_MAX>(payload)?)
 }
 
 /// Decodes only the sender of a message.

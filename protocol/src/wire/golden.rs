@@ -248,9 +248,7 @@ fn whole_datagram_and_header_match_golden_bytes() {
 
     assert_eq!(mesh().mark(), MeshId(0x48c7_4617));
     let whole = to_clear(MeshId(0x0a0b_0c0d), &message);
-    assert_eq!(hex(&whole[..8]), "6d7707000a0b0c0d");
-    let of_version_6 = [unhex("6d7706000a0b0c0d"), message.clone()].concat();
-    assert_eq!(from_clear(MeshId(0x0a0b_0c0d), &of_version_6), Ok(datagram.clone()));
+    assert_eq!(hex(&whole[..8]), "6d7709000a0b0c0d");
     assert_eq!(whole[8..], [message, vec![0; 8]].concat());
     assert_eq!(from_clear(MeshId(0x0a0b_0c0d), &whole), Ok(datagram));
 }

@@ -102,7 +102,7 @@ pub enum StreamError {
     /// It is not known yet whether the two sides use the same database.
     #[error(
         "it is not confirmed yet that the peer uses this node's database: both nodes must reach \
-         it, and a peer of wire version 6 must renew its lease there first"
+         it"
     )]
     DatabaseUnconfirmed,
     /// The peer reports that it does not have the encryption key that this node sends with.
@@ -155,7 +155,7 @@ pub struct Hello {
     pub from: Sender,
     /// The key that encrypts the sender's datagrams, or `None` if they are unencrypted.
     pub sends_with: Option<KeyId>,
-    /// `None` if the sender has wire version 6, or has not registered in the store.
+    /// `None` if the sender has not registered in the store.
     pub credentials: Option<Credentials>,
 }
 

@@ -12,11 +12,9 @@ use serde::de::DeserializeOwned;
 
 use crate::wire::codec::{self, DecodeError};
 
-/// The wire version of this build.
-pub const VERSION: u8 = 7;
-
-/// The first version whose datagrams and handshakes state a link group.
-const FIRST_WITH_GROUPS: u8 = 7;
+/// The wire version of this build. A release that cannot work with its predecessor raises it by
+/// two, so that each side refuses the other.
+pub const VERSION: u8 = 9;
 
 /// The field that a [simulated future version](WireVersion::ahead) appends to its messages.
 const FUTURE_FIELD: &[u8] = b"\x04next";
@@ -41,8 +39,8 @@ impl fmt::Display for WireVersion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the peer uses wire version {theirs}, but this node uses version {ours}: nodes work together \
-     only if they are at most one version apart, so upgrade all nodes to one version before you \
-     deploy the next"
+     only if they are at most one version apart, so stop the nodes of the older release before \
+     you start those of the newer one"
 )]
 pub struct VersionGap {
     /// The version of this node.
@@ -52,18 +50,10 @@ pub struct VersionGap {
 }
 
 impl WireVersion {
-    /// The previous version, for upgrade tests.
-    pub const PREVIOUS: Self = Self(VERSION - 1);
-
     /// Simulates a future release, for upgrade tests. That release's version is higher by
     /// `versions`. Its messages end with an extra field, which this build does not know.
     pub fn ahead(versions: u8) -> Self {
         Self(VERSION.saturating_add(versions))
-    }
-
-    /// Returns whether a node of this version states its link group.
-    pub fn has_groups(self) -> bool {
-        self.0 >= FIRST_WITH_GROUPS
     }
 
     pub(crate) fn byte(self) -> u8 {

@@ -57,11 +57,7 @@ impl Node {
 
     /// Creates a node whose wire version is `versions` higher than this build's.
     fn ahead(name: &str, keyring: Keyring, versions: u8) -> Self {
-        Self::with_version(name, keyring, WireVersion::ahead(versions))
-    }
-
-    fn with_version(name: &str, keyring: Keyring, version: WireVersion) -> Self {
-        let (me, mesh) = (sender(name), mesh().with_version(version));
+        let (me, mesh) = (sender(name), mesh().with_version(WireVersion::ahead(versions)));
         let datagrams = Datagrams::new(mesh.label(), me.clone());
         Self {
             local: Local {
@@ -136,25 +132,27 @@ fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
     frames
 }
 
-/// The expected bytes are for wire version 6. They were computed independently, with libsodium and
-/// with Python's `hmac` and `noiseprotocol`.
+/// The expected bytes were computed independently, with libsodium and
+/// with Python's `cryptography` and `noiseprotocol`.
 #[test]
 fn encrypted_messages_match_independently_computed_bytes() {
     assert_eq!(key(1).id().to_string(), "9bed24fb");
     let [mut a, b] =
-        ["a", "b"].map(|name| Node::with_version(name, keyring(&[1]), WireVersion::PREVIOUS));
+        ["a", "b"].map(|name| Node::ahead(name, keyring(&[1]), 0));
     assert_eq!(
         hex(&a.seal(&b, b"hello")),
-        "6d77069b48c7461707070707070707070707070707070707\
-         392b74fa3ed9f8407aa2badcfdbf139573b653a0c61b3f60e86d431c97afe115d7"
+        "6d77099b48c7461707070707070707070707070707070707568955e6c0d45cb544f36d57\
+         e72bd690e5a357000a1c466b3d87fdf5a657e97bba1babd6e26cb3610b"
     );
     assert_eq!(
         recording(&a, &b).iter().map(|payload| hex(payload)).collect::<Vec<_>>(),
         [
-            "6d77069b5dfedd3b6bd47f6fa28ee15d969d5bb0ea53774d488bdaf9df1c6e0124b3ef22\
-             f5a478ca2fe17824a130fab21861ef67209c803fd5f36eadc3158c7a604ee2aa3080b7",
-            "6d77069bac01b2209e86354fb853237b5de0f4fab13c7fcbf433a61c019369617fecf10b\
-             68d1b725935b3c04bfce207c872e1acabea0fee094d12628107defa181dd36ab2b8ab4",
+            "6d77099b5dfedd3b6bd47f6fa28ee15d969d5bb0ea53774d488bdaf9df1c6e0124b3ef22\
+             f5a478ca2fe17824a130fab21861ef67209c80e5d0f70d53fb0ab93757c7ac4cb3d9d6de\
+             f3a9f128794a29a7ac79bd1dd109c059",
+            "6d77099bac01b2209e86354fb853237b5de0f4fab13c7fcbf433a61c019369617fecf10b\
+             68d1b725935b3c04bfce207c872e1acabea0fee05d1cbb260f12b08c3f5bc9acc6191442\
+             4bd48fb627737a674f349cfab87953e5",
             "d7915560f20e22c72ab84be721d6d9e7",
         ]
     );
@@ -223,7 +221,7 @@ fn incompatible_peer_is_rejected_in_handshake() {
         handshake_over(&a.local, &b.local, change).unwrap_err()
     };
     assert_eq!(with(1, 0), StreamError::Foreign);
-    assert_eq!(with(2, 5), VersionGap { ours: VERSION, theirs: 5 }.into());
+    assert_eq!(with(2, 7), VersionGap { ours: VERSION, theirs: 7 }.into());
     for (name, store, points, said) in [
         ("another", 9, 150, "another name"),
         ("meshwork", 2, 150, "another store (0000000000000002; this node: 0000000000000009)"),

@@ -516,7 +516,7 @@ fn invalid_datagram_header_returns_specific_error() {
     assert_eq!(from_clear(MESH, &[]), Err(DatagramError::Foreign));
     assert_eq!(from_clear(MESH, &good[..7]), Err(DatagramError::Foreign));
     assert_eq!(with(0, 0), Err(DatagramError::Foreign));
-    assert_eq!(with(2, 9), Err(DatagramError::Version(VersionGap { ours: VERSION, theirs: 9 })));
+    assert_eq!(with(2, 7), Err(DatagramError::Version(VersionGap { ours: VERSION, theirs: 7 })));
     assert_eq!(with(3, 5), Err(DatagramError::Key(5)));
     assert_eq!(with(4, 1), Err(DatagramError::OtherMesh));
     assert!(matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_))));

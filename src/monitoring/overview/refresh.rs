@@ -154,13 +154,9 @@ impl Refresher {
         self.facts.paused = std::mem::take(&mut row.paused);
         // A census that this release cannot parse is treated as missing, and so gets replaced.
         let census = row.record.take().and_then(|json| serde_json::from_str::<Census>(&json).ok());
-        if let Some(mut census) = census
+        if let Some(census) = census
             && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
         {
-            // A census from an older release is used only until this node has taken its own.
-            if census.backlogs.is_none() {
-                census.expires_ms = census.counted_ms;
-            }
             self.facts.census = Some(census.into());
             self.count_error = None;
         }
@@ -249,7 +245,7 @@ async fn count(
     let seen = compose(&facts, &view);
     census.onsets = onsets(&seen);
     census.backlogs =
-        Some(stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, &previous));
+        stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, &previous);
     let record = serde_json::to_string(&census).expect("a census has only JSON types");
     let shared = store.call(WriteCensus { version: fastrand::i64(1..), record }).await;
     Ok(Some((census, shared)))

@@ -25,7 +25,7 @@ use meshwork_test_support::specimens::{
 
 /// The only reply that an unauthenticated peer receives: a frame length, and a header that
 /// identifies no encryption key.
-const REFUSAL: &[u8] = b"\0\0\0\x04mw\x07\0";
+const REFUSAL: &[u8] = b"\0\0\0\x04mw\x09\0";
 
 #[test_macros::actix]
 async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join() {

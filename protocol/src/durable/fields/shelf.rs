@@ -1,4 +1,4 @@
-//! Reads the *shelf*, a part of an actor's record in which nodes of version 0.1.3 store unknown
+//! Reads the *shelf*, a part of an actor's record in which nodes of version 0.1.3 stored unknown
 //! fields. The next change of the state moves those fields back into the state.
 
 use serde::{Deserialize, Serialize};
@@ -11,8 +11,6 @@ use crate::sorted::SortedSet;
 /// The fields on a record's shelf.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShelvedFields {
-    /// Kept because nodes of version 0.1.3 require this field.
-    since_ms: u64,
     fields: Vec<ShelvedField>,
 }
 

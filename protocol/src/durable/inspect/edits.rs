@@ -86,10 +86,10 @@ pub fn replacement(
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
     let old = old.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
-    // Keep the data for the rename check (`accepted` and `guarded`), because an edited state can
+    // Keep the data for the rename check (`accepted`), because an edited state can
     // still contain a renamed field.
-    let (timers, accepted, guarded) =
-        old.map(|it| (it.timers, it.accepted, it.guarded)).unwrap_or_default();
-    let record = StoredActor { accepted, guarded, ..StoredActor::new(format, state, timers) };
+    let (timers, accepted) =
+        old.map(|it| (it.timers, it.accepted)).unwrap_or_default();
+    let record = StoredActor { accepted, ..StoredActor::new(format, state, timers) };
     Ok(State::default().with(Some(record.to_json()), random))
 }

@@ -14,11 +14,10 @@ pub struct SingletonStatus {
     pub name: String,
     /// The node that runs the singleton. A crashed node is shown until its lease has expired.
     pub node: Option<NodeId>,
-    /// The time of the latest start, in milliseconds since the Unix epoch. Version 0.1.2 does not
-    /// store it.
+    /// The time of the latest start, in milliseconds since the Unix epoch. `None` if
+    /// version 0.1.2 stored the record.
     pub started_ms: Option<u64>,
-    /// The number of restarts, including moves during deployments. A start on a node of version
-    /// 0.1.2 resets the count.
+    /// The number of restarts, including moves during deployments.
     pub restarts: u64,
     /// The code revision of the latest start.
     pub revision: u32,

@@ -35,7 +35,7 @@ const HALT_DOUBLINGS_MAX: usize = 15;
 
 /// The stored record of a singleton. It is replaced by a compare-and-set.
 ///
-/// Nodes of version 0.1.2 read and write only `lease` and `token`.
+/// A record that version 0.1.2 stored has only `lease` and `token`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Holder {

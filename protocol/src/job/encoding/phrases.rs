@@ -36,7 +36,7 @@ pub const HANDLER_TIMED_OUT_AFTER: &str = "handler timed out after ";
 pub const COMMAND_STOPPED: &str = "the command was stopped ";
 
 /// The phrases after which an error may quote data. Matching on text is necessary because errors
-/// are stored as text, including by older nodes.
+/// are stored as text.
 pub(crate) const LEADS: [&str; 21] = [
     // Phrases from serde's messages, which may be embedded in any other error, such as a handler's.
     "invalid type: ",

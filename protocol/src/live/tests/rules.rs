@@ -12,7 +12,6 @@ use crate::live::frame::{ActorStateChange, HubFrame, LivePayload, MessagePositio
 use crate::live::greeting::GREETING_WAIT;
 use crate::live::hub::{Hub, Input};
 use crate::live::interests::CONFIRM_WAIT;
-use crate::live::reliable::ReliableHub;
 use crate::live::states::STATE_POLL_EVERY;
 use crate::live::subject::Subject;
 use crate::machine::Machine;
@@ -292,18 +291,3 @@ fn watcher_gets_the_changes_of_a_node_that_starts_and_stops_before_it_is_known()
     assert_eq!(pass(effects, newcomer), [Effect::Closed]);
 }
 
-/// A bare `Hub` stands in for the previous release, because both ignore numbered frames.
-#[test]
-fn hub_exchanges_messages_with_a_peer_that_is_rolled_back_to_unnumbered_frames() {
-    let (hub, peer) = (&mut ReliableHub::new(0), &mut ReliableHub::new(1 << 40));
-    step(hub, START, Input::Subscribe(topic()));
-    let answer = pass(step(hub, START, listed(&["b"], 1)), peer);
-    assert_eq!(pass(answer, hub), [reset(0)]);
-
-    let old = &mut subscribed();
-    pass(pass(step(old, START, listed(&["b"], 1)), hub), old);
-    pass(pass(step(hub, START, listed(&["b"], 2)), old), hub);
-    let event = [Effect::Deliver(topic(), SubjectUpdate::Events(vec![LivePayload::default()]))];
-    assert_eq!(pass(step(old, START, message(topic())), hub), event);
-    assert_eq!(pass(step(hub, START, message(topic())), old), event);
-}
