@@ -20,13 +20,12 @@ mod demo;
 fn main() -> ExitCode {
     // The demo starts its nodes with `demo-node`. It is not a clap subcommand, because clap would
     // offer it in suggestions and completions.
-    let words: Vec<_> = std::env::args_os().skip(1).collect();
-    if let [role, setup] = &words[..]
+    let args: Vec<_> = std::env::args_os().collect();
+    if let [_, role, setup] = &args[..]
         && role == "demo-node"
     {
         return logged(LogFormat::Text, false, || demo::child::run(&setup.to_string_lossy()));
     }
-    let args = cli::compat::translate(std::env::args_os());
     let Cli { command, log_format } = parse(&args).unwrap_or_else(|e| refuse(&without_secrets(e)));
     let command = command.unwrap_or_else(Command::default_demo);
     logged(log_format, matches!(command, Command::Node(_)), || run(command))
@@ -34,7 +33,7 @@ fn main() -> ExitCode {
 
 fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
     let matches = cli::help::grouped().try_get_matches_from(args).map_err(|error| {
-        let command = cli::compat::command_index(args).and_then(|at| args[at].to_str());
+        let command = cli::hints::command_name(args);
         cli::hints::add_tip(error, command.unwrap_or_default())
     })?;
     Cli::from_arg_matches(&matches)

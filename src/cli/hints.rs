@@ -3,6 +3,8 @@
 //!
 //! These are only hints. No command acts on a guess about what its user meant.
 
+use std::ffi::OsString;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use meshwork::JobId;
 use meshwork::admin::JobQuery;
@@ -10,6 +12,14 @@ use meshwork::commands::ScheduleAdmin;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreResult;
+
+/// Finds the subcommand. `--log-format` is the only option with a separate value that can precede it.
+pub(crate) fn command_name(args: &[OsString]) -> Option<&str> {
+    let is_command = |pair: &&[OsString]| {
+        pair[0] != "--log-format" && !pair[1].as_encoded_bytes().starts_with(b"-")
+    };
+    args.windows(2).find(is_command)?[1].to_str()
+}
 
 /// Adds a tip to a parser's error about a positional argument of `command`.
 pub(crate) fn add_tip(mut error: clap::Error, command: &str) -> clap::Error {

@@ -3,7 +3,6 @@
 pub(crate) mod args;
 pub(crate) mod client;
 pub(crate) mod command;
-pub(crate) mod compat;
 pub(crate) mod database;
 pub(crate) mod digest;
 pub(crate) mod doctor;

@@ -273,7 +273,7 @@ pub(crate) struct RetryArgs {
 
     /// Also requeue the jobs that were cancelled because of these jobs. Without ids or --dead,
     /// requeue every job whose failed prerequisites have been retried
-    #[arg(long, alias = "dependents")]
+    #[arg(long)]
     pub(crate) dependants: bool,
 
     /// End the delay, snooze or backoff of unfinished jobs, so that they run now
