@@ -392,7 +392,6 @@ impl Access {
     pub(super) async fn may_change(
         &self,
         request: &HttpRequest,
-        origin: OriginHeader,
     ) -> Result<Principal, ApiError> {
         self.check_host(request)?;
         let forgery = || {
@@ -402,7 +401,7 @@ impl Access {
             )
         };
         let is_same_origin = is_same_origin(request);
-        if !is_same_origin.unwrap_or(origin == OriginHeader::OptionalWithToken) {
+        if is_same_origin == Some(false) {
             return Err(forgery());
         }
         let caller = self.authenticate(request).await?;
@@ -466,13 +465,6 @@ impl Access {
         }
         Err(ApiError::no_token("the token is invalid"))
     }
-}
-
-/// Whether a request for a change has to state its origin.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OriginHeader {
-    Required,
-    OptionalWithToken,
 }
 
 fn checked(token: &str) -> Result<&str, WebError> {

@@ -22,7 +22,7 @@ use super::error::ApiError;
 use super::throttle::{PAUSE_MAX, ReadThrottle};
 use crate::metrics::{register_samples, register_web_tenants};
 use crate::node::{HealthReport, Mesh};
-use crate::web::access::{Access, OriginHeader, WebError};
+use crate::web::access::{Access, WebError};
 use crate::web::feed::{Feed, FeedHandle};
 use crate::web::source::{NodeSource, Source};
 
@@ -151,16 +151,6 @@ impl Shared {
             Ok(rollups::read(source.store(), period, &selection).await?)
         };
         self.charts.run(Some(PAUSE_MAX), read).await
-    }
-
-    /// Runs a read that may visit every job, for the routes that predate `/api/v1`. It uses the
-    /// same throttled queue as the [scans](Self::scan).
-    pub(super) async fn scan_all<T: 'static>(
-        &self,
-        read: impl AsyncFnOnce(Admin<'_>) -> StoreResult<T> + 'static,
-    ) -> Result<T, ApiError> {
-        let source = self.source.clone();
-        self.scans.run(None, async move { Ok(read(admin(&*source)).await?) }).await
     }
 
     pub(super) fn admit_waiter(&self, kind: WaiterKind) -> Result<OwnedSemaphorePermit, ApiError> {
@@ -353,8 +343,4 @@ proof!(
 proof!(
     /// Admits requests that may view data.
     Viewer, Access::may_view
-);
-proof!(
-    /// Admits requests that may make changes.
-    Operator, |access, request| Access::may_change(access, request, OriginHeader::Required)
 );

@@ -9,7 +9,6 @@
 //! `Feed` belongs to a `Dashboard`, not to the node, and runs on its own thread. It does not subscribe
 //! to job events, so its cost does not grow with the number of jobs.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -74,7 +73,7 @@ pub(super) struct FrameReader(watch::Receiver<Arc<FeedFrame>>);
 impl FrameReader {
     /// Returns the server-sent events: a snapshot, and then changes. A reader that missed frames
     /// gets a new snapshot with the number of missed frames.
-    pub(super) fn events(mut self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    pub(super) fn events(mut self) -> impl Stream<Item = Bytes> {
         self.0.mark_changed();
         futures_util::stream::unfold(
             (self.0, None),
@@ -85,7 +84,7 @@ impl FrameReader {
                     Some(0) => frame.change.clone(),
                     missed => frame.snapshot(missed.unwrap_or(0)),
                 };
-                Some((Ok(event), (frames, Some(frame.number))))
+                Some((event, (frames, Some(frame.number))))
             },
         )
     }

@@ -34,7 +34,6 @@ mod error;
 pub mod fair;
 mod feed;
 mod history;
-mod jobs;
 mod model;
 mod redaction;
 mod request_limiter;

@@ -1,26 +1,19 @@
-//! The dashboard's routing table, and the handlers for static files, metrics, health checks and live
-//! events.
+//! The dashboard's routing table, and the handlers for static files, metrics and health checks.
 
 use std::sync::PoisonError;
 
 use actix_web::dev::HttpServiceFactory;
 use actix_web::http::header;
 use actix_web::middleware::{DefaultHeaders, from_fn};
-use actix_web::web::{self, Json, Path, Query, QueryConfig, resource};
+use actix_web::web::{self, resource};
 use actix_web::{HttpRequest, HttpResponse};
-use futures_util::StreamExt;
-use meshwork_protocol::membership::hash_ring::HashRing;
 use prometheus_client::encoding::{prometheus_text, text};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::error::ApiError;
 use crate::node::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
-use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
-use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, WatchFeed};
-use crate::web::history::SeriesPoint;
-use crate::web::{access, api, audit, jobs};
+use crate::web::dashboard::{Anybody, Dashboard, Viewer};
+use crate::web::{access, api, audit};
 
 /// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to
 /// `App::service`.
@@ -39,23 +32,11 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
     }
     scope
         .app_data(dashboard.clone())
-        .app_data(QueryConfig::default().error_handler(|e, _| ApiError::bad("query", e).into()))
         .service(resource("").get(add_trailing_slash))
         .service(resource("/metrics").get(metrics))
         .service(resource("/healthz").get(liveness).head(liveness))
         .service(resource("/readyz").get(readiness).head(readiness))
         .service(api::scope())
-        .service(resource("/api/events").get(events))
-        .service(resource("/api/flow").get(flow))
-        .service(resource("/api/owner").get(owner))
-        .service(resource("/api/counts").get(jobs::counts))
-        .service(resource("/api/jobs").get(jobs::list))
-        .service(resource("/api/jobs/{id}").get(jobs::read))
-        .service(resource("/api/jobs/{id}/retry").post(jobs::retry))
-        .service(resource("/api/jobs/{id}/retry-dependants").post(jobs::retry_dependants))
-        .service(resource("/api/jobs/{id}/cancel").post(jobs::cancel))
-        .service(resource("/api/replay").post(jobs::retry_dead))
-        .service(resource("/api/demo/{action}/{of}").post(control))
         .default_service(web::to(unknown))
         .wrap(from_fn(audit::log_changes))
         .wrap(headers)
@@ -109,45 +90,4 @@ async fn readiness(Anybody(page): Anybody) -> HttpResponse {
 
 fn health(report: &HealthReport) -> HttpResponse {
     if report.ok { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() }.json(report)
-}
-
-async fn events(Viewer(page): Viewer) -> Result<HttpResponse, ApiError> {
-    let full = || {
-        ApiError::unavailable(format!(
-            "the dashboard has reached its limit of {READERS_MAX} viewers; close another tab"
-        ))
-    };
-    let reader = page.started.feed.send(WatchFeed).await?.ok_or_else(full)?;
-    Ok(HttpResponse::Ok()
-        .content_type("text/event-stream")
-        // Keep the app's compression and any proxy from buffering events.
-        .insert_header(header::ContentEncoding::Identity)
-        .insert_header(("x-accel-buffering", "no"))
-        .streaming(reader.events().take_until(page.closed())))
-}
-
-#[derive(Deserialize)]
-struct Of {
-    of: String,
-}
-
-async fn flow(
-    Viewer(page): Viewer,
-    Query(Of { of }): Query<Of>,
-) -> Result<Json<Vec<SeriesPoint>>, ApiError> {
-    Ok(Json(page.started.feed.send(ReadPoints(of)).await?))
-}
-
-async fn owner(Viewer(page): Viewer, Query(Of { of }): Query<Of>) -> Result<Json<Value>, ApiError> {
-    let position = HashRing::hash_of(&of) as f64 / u64::MAX as f64;
-    let owner = page.started.feed.send(FindOwner(of)).await?;
-    Ok(Json(json!({ "owner": owner, "place": position })))
-}
-
-async fn control(
-    Operator(page): Operator,
-    path: Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
-    let (action, of) = path.into_inner();
-    jobs::done(page.source.control(action, of).await)
 }

@@ -49,7 +49,7 @@ async fn command_line_and_dashboard_list_the_steps_of_a_job() {
 
     let node = "node --id b --db meshwork.db --bind 127.0.0.1:0 --http 127.0.0.1:0";
     let node = Running::start(temp.path(), node).await;
-    let (_, body) = ask(node.address, &format!("GET /api/jobs/{job}"), &[]).await;
+    let (_, body) = ask(node.address, &format!("GET /api/v1/jobs/{job}"), &[]).await;
     let served: Value = serde_json::from_str(&body).expect("a record");
     assert_eq!(served["steps"][0], *charge);
 }

@@ -1,28 +1,28 @@
 //! The routes that retry, rewind, cancel, delete and run jobs: one, a selection, or all that match a filter.
 
-use meshwork_actors::admin::{Admin, RewindError};
+use meshwork_actors::admin::{Admin, Retried, RetrySelection, RewindError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fields::RequestFields;
 use super::filter::{self, FILTER};
-use super::request::{ApiRequest, ApiResult, ok};
+use super::request::{ApiRequest, ApiResult, not_found, ok};
+use crate::web::audit;
 use crate::web::dashboard::Shared;
 use crate::web::error::ApiError;
-use crate::web::{audit, jobs};
 
 pub(super) const ACTIONS: [BulkAction; 4] =
     [BulkAction::Retry, BulkAction::Cancel, BulkAction::RunNow, BulkAction::Delete];
 
 pub(super) async fn retry(call: ApiRequest) -> ApiResult {
-    ok(Redacted::public(jobs::change(&call.page, BulkAction::Retry, call.job()?).await?.0))
+    ok(Redacted::public(change(&call.page, BulkAction::Retry, call.job()?).await?))
 }
 
 pub(super) async fn retry_dependants(call: ApiRequest) -> ApiResult {
-    ok(Redacted::public(jobs::retry_dependants_of(&call.page, call.job()?).await?.0))
+    ok(Redacted::public(retry_dependants_of(&call.page, call.job()?).await?))
 }
 
 pub(super) async fn rewind(call: ApiRequest) -> ApiResult {
@@ -32,7 +32,7 @@ pub(super) async fn rewind(call: ApiRequest) -> ApiResult {
     audit::describe(&call.request, body.to_string());
     call.page.node("rewind flows")?.rewind(job, &step).await.map_err(|error| match error {
         RewindError::Store(error) => error.into(),
-        RewindError::NoSuchJob(job) => jobs::not_found(job),
+        RewindError::NoSuchJob(job) => not_found(job),
         error => ApiError::conflict(error.to_string()),
     })?;
     call.page.changed();
@@ -58,16 +58,16 @@ async fn apply(
 }
 
 pub(super) async fn cancel(call: ApiRequest) -> ApiResult {
-    ok(Redacted::public(jobs::change(&call.page, BulkAction::Cancel, call.job()?).await?.0))
+    ok(Redacted::public(change(&call.page, BulkAction::Cancel, call.job()?).await?))
 }
 
 pub(super) async fn run_now(call: ApiRequest) -> ApiResult {
-    ok(Redacted::public(jobs::change(&call.page, BulkAction::RunNow, call.job()?).await?.0))
+    ok(Redacted::public(change(&call.page, BulkAction::RunNow, call.job()?).await?))
 }
 
 pub(super) async fn delete(call: ApiRequest) -> ApiResult {
     call.page.node("delete jobs")?;
-    ok(Redacted::public(jobs::change(&call.page, BulkAction::Delete, call.job()?).await?.0))
+    ok(Redacted::public(change(&call.page, BulkAction::Delete, call.job()?).await?))
 }
 
 pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> ApiResult {
@@ -109,4 +109,57 @@ pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> 
         page.changed();
     }
     ok(Redacted::public(progress))
+}
+
+/// Applies `action` to a job. After a retry, the response includes the number of the job's
+/// cancelled dependants, if it has any.
+async fn change(page: &Shared, action: BulkAction, job: JobId) -> Result<Value, ApiError> {
+    let (wish, result) = match action {
+        BulkAction::Retry => ("retry the job", "was requeued"),
+        BulkAction::Cancel => {
+            ("cancel the job", "was cancelled; if it is running, it may still finish")
+        }
+        BulkAction::RunNow => ("run the job now", "is due now"),
+        BulkAction::Delete => ("delete the job", "was deleted"),
+    };
+    if page.apply(action, vec![job]).await?.is_empty() {
+        let skipped = page.admin().explain(action, &[job]).await?.remove(&job);
+        return done(Err(format!(
+            "cannot {wish}: {}",
+            skipped.ok_or_else(|| not_found(job))?.reason
+        )));
+    }
+    page.changed();
+    let mut answer = done(Ok(format!("the job {result}")))?;
+    // The retry is committed, so it is reported even if this count fails.
+    if action == BulkAction::Retry
+        && let Ok(count @ 1..) =
+            page.admin().cancelled_because_of(&[job], LIST_MAX).await.map(|it| it.len())
+    {
+        answer["dependants"] = count.into();
+    }
+    Ok(answer)
+}
+
+/// Requeues the jobs that were cancelled because of a job.
+async fn retry_dependants_of(page: &Shared, job: JobId) -> Result<Value, ApiError> {
+    let mut jobs = Retried::default();
+    let change = async |jobs| page.apply(BulkAction::Retry, jobs).await;
+    page.admin().retry(RetrySelection::DependantsOf(job), &mut jobs, change).await?;
+    let (retried, all) = (jobs.queued.len(), jobs.queued.len() + jobs.left.len());
+    if all == 0 {
+        page.admin().lookup(vec![job]).await?.pop().ok_or_else(|| not_found(job))?;
+        return done(Err("no job is cancelled because of this job"));
+    }
+    if let (0, Some((first, Some(skipped)))) = (retried, jobs.left.first()) {
+        return done(Err(format!("cannot retry the dependent job {first}: {}", skipped.reason)));
+    }
+    page.changed();
+    done(Ok(format!("{retried} of {all} dependent jobs were requeued")))
+}
+
+/// Builds the response to a change: a success message, or a conflict with its reason.
+pub(super) fn done<T: Into<String>>(result: Result<T, T>) -> Result<Value, ApiError> {
+    let done = result.map_err(ApiError::conflict)?;
+    Ok(json!({ "done": done.into() }))
 }

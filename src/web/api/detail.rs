@@ -18,10 +18,9 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::changes::ACTIONS;
-use super::request::{ApiRequest, ApiResult, ok};
+use super::request::{not_found, ApiRequest, ApiResult, ok};
 use super::timeline::{self, TimelineEvent};
 use crate::web::error::ApiError;
-use crate::web::jobs::not_found;
 
 /// The maximum number of prerequisites listed. The same maximum applies to dependants.
 const RELATED_MAX: usize = 100;

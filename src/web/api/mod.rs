@@ -6,6 +6,7 @@
 mod actors;
 mod changes;
 mod controls;
+mod dashboard;
 mod detail;
 mod enqueue;
 mod events;

@@ -14,12 +14,11 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::request::{ApiRequest, ApiResult, ok};
+use super::request::{not_found, ApiRequest, ApiResult, ok};
 use crate::node::Mesh;
 use crate::web::connection::ClientWatch;
 use crate::web::dashboard::{Shared, WaiterKind};
 use crate::web::error::ApiError;
-use crate::web::jobs::not_found;
 
 /// The maximum value of `wait_s`. Many proxies and clients give up on a response after a minute.
 const WAIT_S_MAX: u64 = 60;

@@ -67,3 +67,7 @@ impl ApiRequest {
 pub(super) fn ok(body: Redacted<impl Serialize>) -> ApiResult {
     Ok(ApiResponse::json(StatusCode::OK, body))
 }
+
+pub(super) fn not_found(job: JobId) -> ApiError {
+    ApiError::not_found(format!("job {job} was not found"))
+}

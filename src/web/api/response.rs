@@ -54,6 +54,11 @@ impl ServerEvent {
         Self(format!("event: {name}\ndata: {data}\n{id}\n").into())
     }
 
+    /// Wraps an event that the dashboard's feed has encoded. The feed holds no data of jobs.
+    pub(super) fn of_feed(event: Bytes) -> Self {
+        Self(event)
+    }
+
     /// Returns an event that clients ignore.
     pub(super) fn comment() -> Self {
         Self(Bytes::from_static(b":\n\n"))

@@ -15,10 +15,9 @@ use super::filter::FILTER;
 use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use super::{
-    actors, changes, controls, detail, enqueue, events, flows, outcome, overview, retention,
+    actors, changes, controls, dashboard, detail, enqueue, events, flows, outcome, overview, retention,
     schedules, search,
 };
-use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
 use crate::web::error::ApiError;
@@ -98,6 +97,10 @@ const ROUTES: &[Route] = routes! {
     POST "/schedules/{name}/trigger" => schedules::trigger,
     GET "/nodes" => overview::nodes,
     POST "/nodes/{name}/drain" => controls::drain,
+    GET "/dashboard/events" => dashboard::events,
+    GET "/dashboard/series" [&["of"]] => dashboard::series,
+    GET "/dashboard/owner" [&["key"]] => dashboard::owner,
+    POST "/demo/{action}/{name}" => dashboard::control_demo,
     GET "/openapi.json" => openapi,
 };
 
@@ -130,7 +133,7 @@ async fn dispatch(
     };
     let caller = match route.method {
         "GET" => page.access.may_view(&request).await?,
-        _ => page.access.may_change(&request, OriginHeader::OptionalWithToken).await?,
+        _ => page.access.may_change(&request).await?,
     };
     let query = RequestFields::of_query(request.query_string(), &route.parameters.concat())?;
     let body = match route.body_bytes_max {

@@ -32,7 +32,7 @@ async function* events(stop) {
   const abort = new AbortController();
   let silence = setTimeout(() => abort.abort(), SILENCE_MS);
   try {
-    const response = await request("events", { signal: AbortSignal.any([abort.signal, stop]) });
+    const response = await request("dashboard/events", { signal: AbortSignal.any([abort.signal, stop]) });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ""; ; ) {
       const { done, value } = await reader.read().catch(() => ({ done: true }));

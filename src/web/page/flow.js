@@ -38,7 +38,7 @@ function paint() {
 
 export async function load() {
   const of = (loadedOf = chosen());
-  const loaded = await get("flow", { of }).catch(({ message }) => notice(`Failed to load the history: ${message}.`));
+  const loaded = await get("dashboard/series", { of }).then(({ points }) => points).catch(({ message }) => notice(`Failed to load the history: ${message}.`));
   if (of === chosen()) points = loaded ?? [];
   paint();
 }

@@ -43,7 +43,7 @@ function paint() {
 
 async function lookUp() {
   const key = byId("key").value;
-  const found = key ? await get("owner", { of: key }).catch((error) => ({ error })) : undefined;
+  const found = key ? await get("dashboard/owner", { key }).catch((error) => ({ error })) : undefined;
   if (key !== byId("key").value) return;
   typed = found;
   say("owner", found?.error?.message ?? (found ? `Owner: ${found.owner ?? "none yet"}` : ""));

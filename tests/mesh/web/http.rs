@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 const NODE: &str = "node --id a --bind 127.0.0.1:0 --http 127.0.0.1:0";
 const SAME: &str = "Sec-Fetch-Site: same-origin";
-const JOB: &str = "/api/jobs/01890000-0000-7000-8000-000000000000";
+const JOB: &str = "/api/v1/jobs/01890000-0000-7000-8000-000000000000";
 
 #[test_macros::actix]
 async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
@@ -22,22 +22,22 @@ async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
         ("GET /metrics", &["Host: [::1]:80"], 200),
         ("GET /healthz", &["Host: a.balancer"], 200),
         ("GET /", &["Host: evil.example"], 421),
-        ("GET /api/jobs", &["Host: localhost.evil.example"], 421),
-        ("GET /api/jobs", &["Host: evil.example", "X-Forwarded-Host: localhost"], 421),
-        ("GET /api/jobs", &["X-Forwarded-For: 192.0.2.1"], 401),
-        ("GET /api/events", &["Sec-Fetch-Site: cross-site"], 403),
+        ("GET /api/v1/jobs", &["Host: localhost.evil.example"], 421),
+        ("GET /api/v1/jobs", &["Host: evil.example", "X-Forwarded-Host: localhost"], 421),
+        ("GET /api/v1/jobs", &["X-Forwarded-For: 192.0.2.1"], 401),
+        ("GET /api/v1/dashboard/events", &["Sec-Fetch-Site: cross-site"], 403),
         ("DELETE /", &[], 405),
-        ("OPTIONS /api/replay", &["Origin: http://evil.example"], 405),
-        ("GET /api/replay", &[], 405),
+        ("OPTIONS /api/v1/queues/q/pause", &["Origin: http://evil.example"], 405),
+        ("GET /api/v1/queues/q/pause", &[], 405),
         ("GET /../Cargo.toml", &[], 404),
         (&format!("GET {JOB}"), &[], 404),
-        ("GET /api/jobs/7", &[], 400),
-        ("GET /api/jobs?state=asleep", &[], 400),
-        ("GET /api/jobs?tennant=a", &[], 400),
-        ("GET /api/jobs?older_than_s=18446744073709551615", &[], 200),
+        ("GET /api/v1/jobs/7", &[], 400),
+        ("GET /api/v1/jobs?status=asleep", &[], 400),
+        ("GET /api/v1/jobs?tennant=a", &[], 400),
+        ("GET /api/v1/jobs?accepted_before_ms=9007199254740991", &[], 200),
         ("G\0T /", &[], 400),
         ("GET /", &[&huge], 431),
-        ("POST /api/replay", &["Content-Length: 99999999999"], 403),
+        ("POST /api/v1/queues/q/pause", &["Content-Length: 99999999999"], 401),
     ];
     for (request, headers, expected) in cases {
         let (status, body) = ask(node.address, request, headers).await;
@@ -49,14 +49,14 @@ async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
         format!("{JOB}/retry"),
         format!("{JOB}/retry-dependants"),
         format!("{JOB}/cancel"),
-        "/api/demo/kill/a".into(),
-        "/api/replay".into(),
+        "/api/v1/demo/kill/a".into(),
+        "/api/v1/queues/q/pause".into(),
     ];
-    for (path, done) in changes.iter().zip([409, 409, 409, 409, 200]) {
+    for (path, done) in changes.iter().zip([404, 404, 404, 409, 200]) {
         let post =
             async |headers: &[&str]| ask(node.address, &format!("POST {path}"), headers).await.0;
         assert_eq!(post(&[SAME]).await, 401);
-        assert_eq!(post(&[&token]).await, 403);
+        assert_eq!(post(&[&token]).await, done);
         assert_eq!(post(&[&token, "Origin: http://localhost:81"]).await, 403);
         assert_eq!(post(&[&token, "Sec-Fetch-Site: same-site"]).await, 403);
         assert_eq!(post(&[&token, "Origin: http://localhost"]).await, done);
@@ -88,11 +88,11 @@ async fn configured_token_is_required_and_guesses_are_rate_limited() {
     assert!(node.url.ends_with('/'), "the token is not printed");
     for path in [
         "/metrics",
-        "/api/events",
-        "/api/flow?of=all",
-        "/api/owner?of=k",
-        "/api/counts",
-        "/api/jobs",
+        "/api/v1/dashboard/events",
+        "/api/v1/dashboard/series?of=all",
+        "/api/v1/dashboard/owner?key=k",
+        "/api/v1/jobs/count",
+        "/api/v1/jobs",
         JOB,
     ] {
         assert_eq!(ask(node.address, &format!("GET {path}"), &[]).await.0, 401, "{path}");
@@ -149,7 +149,7 @@ async fn idle_connections_and_stalled_readers_leak_no_resources() {
     eventually("the node has closed them", async || node.open_files() <= files).await;
 
     streams.clear();
-    for request in ["POST /x", "GET /", "HEAD /healthz", "POST /api/replay", "PUT /"] {
+    for request in ["POST /x", "GET /", "HEAD /healthz", "POST /api/v1/queues/q/pause", "PUT /"] {
         for unfinished in ["Transfer-Encoding: chunked", "Content-Length: 9"] {
             streams.push(send(node.address, request, &[unfinished]).await);
             status(streams.last_mut().unwrap()).await;
@@ -165,13 +165,13 @@ async fn idle_connections_and_stalled_readers_leak_no_resources() {
 
     streams.clear();
     for n in 0..140 {
-        streams.push(send(node.address, "GET /api/events", &[]).await);
+        streams.push(send(node.address, "GET /api/v1/dashboard/events", &[]).await);
         assert_eq!(status(&mut streams[n]).await, if n < 128 { 200 } else { 503 });
     }
     assert_eq!(ask(node.address, "GET /readyz", &[]).await.0, 200);
     streams.clear();
     eventually("the readers are forgotten", async || node.open_files() <= files).await;
-    let mut reader = send(node.address, "GET /api/events", &[]).await;
+    let mut reader = send(node.address, "GET /api/v1/dashboard/events", &[]).await;
     assert_eq!(status(&mut reader).await, 200);
     node.interrupt().await;
 }

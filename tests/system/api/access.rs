@@ -12,19 +12,6 @@ use super::shop::{Account, Shop};
 const READ_TOKEN: &str = "look-but-do-not-touch";
 const SAME_ORIGIN: &str = "Sec-Fetch-Site: same-origin";
 const PAUSE: &str = "POST /queues/q/pause";
-const RELEASED: [&str; 11] = [
-    "GET /metrics",
-    "GET /api/flow?of=all",
-    "GET /api/owner?of=k",
-    "GET /api/counts",
-    "GET /api/jobs",
-    "GET /api/jobs/{id}",
-    "POST /api/jobs/{id}/retry",
-    "POST /api/jobs/{id}/retry-dependants",
-    "POST /api/jobs/{id}/cancel",
-    "POST /api/replay",
-    "POST /api/demo/kill/a",
-];
 
 async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
     actix_rt::task::yield_now().await;
@@ -50,12 +37,12 @@ async fn each_route_admits_only_its_permitted_roles() {
         ("the token", browser.with_token(TOKEN), [None, None]),
         ("an operator", browser.with("Cookie: account=ada"), [None, None]),
     ] {
-        let current = CONTRACT.routes.iter().map(|route| (route.as_str(), true));
-        for (route, is_current) in current.chain(RELEASED.map(|route| (route, false))) {
+        let routes = CONTRACT.routes.iter().map(|route| (route.as_str(), true));
+        for (route, is_api) in routes.chain([("GET /metrics", false)]) {
             let request = route.replace("{id}", NO_JOB).replace("{name}", "none");
-            let response = match is_current {
+            let response = match is_api {
                 true => api.send(&request, "").await,
-                false => api.released(&request).await,
+                false => api.raw(&request).await,
             };
             let refusal = Some(response.status).filter(|status| matches!(status, 401 | 403));
             let expected = refusals[usize::from(!route.starts_with("GET"))];
@@ -63,7 +50,7 @@ async fn each_route_admits_only_its_permitted_roles() {
             assert!(response.status < 500, "{who}, {route}: {response:?}");
             assert!(!response.body.to_string().contains("an internal reason"));
         }
-        assert_eq!(api.released("GET /healthz").await.status, 200, "{who}");
+        assert_eq!(api.raw("GET /healthz").await.status, 200, "{who}");
     }
 
     for (api, role, user) in [
@@ -97,7 +84,6 @@ async fn write_request_requires_a_token_if_the_origin_header_is_missing() {
         shop.api.with(header).expect(with_token, PAUSE, "").await;
         ada.with(header).expect(with_cookie, PAUSE, "").await;
     }
-    assert_eq!(shop.api.released("POST /api/replay").await.status, 403);
 }
 
 #[test_macros::actix]

@@ -108,7 +108,7 @@ async fn unreadable_actor_state_is_reported_without_its_data_and_can_be_repaired
         let version = put("0".into(), json!({ "pin": "s3cret", "total": 4 })).await;
         let ticket = bank.client.enqueue(Wallet::message("k", &Add(1.0))).await.unwrap();
         api.until("GET /overview", "/attention/0/kind", "unreadable_actor").await;
-        let metrics = text(&api.released("GET /metrics").await.body);
+        let metrics = text(&api.raw("GET /metrics").await.body);
         assert!(metrics.contains("\nmeshwork_unreadable_actors 1\n"), "{metrics}");
         meshwork_test_support::wait::eventually("the failure is charted", async || {
             let history = api.ok("GET /history").await;

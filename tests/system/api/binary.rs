@@ -63,7 +63,7 @@ async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_onc
     viewer.expect(403, "POST /queues/q/pause", "").await;
     operator.expect(200, "PUT /limits", r#"{"scope":"queue","pattern":"q","concurrency":1}"#).await;
     let browser = operator.with("Sec-Fetch-Site: same-origin");
-    assert_eq!(browser.released(&format!("POST /api/jobs/{id}/cancel")).await.status, 200);
+    assert_eq!(browser.send(&format!("POST /jobs/{id}/cancel"), "").await.status, 200);
     node.interrupt().await;
 
     assert!(!has_warned());
@@ -71,7 +71,7 @@ async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_onc
     assert!(!lines.concat().contains("s3cret"));
     let entries: Value =
         lines.iter().map(|it| serde_json::from_str::<Value>(it).unwrap()).collect();
-    let cancel = format!("POST /api/jobs/{id}/cancel");
+    let cancel = format!("POST /api/v1/jobs/{id}/cancel");
     let requests =
         ["POST /api/v1/jobs", "POST /api/v1/queues/q/pause", "PUT /api/v1/limits", &cancel];
     assert_eq!(column(&entries, "request"), json!(requests));
@@ -128,7 +128,7 @@ async fn long_polls_and_slow_uploads_do_not_block_health_probes_or_dashboard_rea
     let page = async |_| {
         for _ in 0..3 {
             tokio::join!(api.ok("GET /overview"), api.ok("GET /jobs"), api.ok("GET /jobs/count"));
-            assert_eq!(api.released("GET /healthz").await.status, 200);
+            assert_eq!(api.raw("GET /healthz").await.status, 200);
         }
     };
     tokio::join!(upload, join_all((0..10).map(page)));
@@ -198,7 +198,7 @@ async fn stalled_requests_do_not_block_health_probes() {
         let refused = responses.next().await.unwrap();
         assert!(refused.status == 503 && refused.head.contains("retry-after"), "{refused:?}");
     }
-    assert_eq!(api.released("GET /healthz").await.status, 200);
+    assert_eq!(api.raw("GET /healthz").await.status, 200);
     api.ok("GET /overview").await;
     drop(responses);
     node.interrupt().await;
@@ -213,10 +213,10 @@ async fn interrupted_demo_does_not_exit_until_its_paused_queue_is_resumed() {
     api.until("GET /jobs?limit=1", "/jobs/0/status", "succeeded").await;
     api.ok("POST /queues/default/pause").await;
     let browser = api.with("Sec-Fetch-Site: same-origin");
-    assert_eq!(browser.released("POST /api/demo/burst/us-east-1").await.status, 200);
+    assert_eq!(browser.send("POST /demo/burst/us-east-1", "").await.status, 200);
     let resume = async {
         eventually("the demo has noticed the signal", async || {
-            browser.released("POST /api/demo/stealing/on").await.status == 409
+            browser.send("POST /demo/stealing/on", "").await.status == 409
         })
         .await;
         api.ok("POST /queues/default/resume").await;

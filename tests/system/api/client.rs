@@ -26,12 +26,24 @@ impl Response {
     pub(super) async fn read(mut stream: TcpStream) -> Self {
         let mut bytes = Vec::new();
         // The server may reset a connection whose body it has not read.
-        let _ = timeout(LIMIT, stream.read_to_end(&mut bytes)).await.unwrap();
+        while let Ok(1..) = timeout(LIMIT, stream.read_buf(&mut bytes)).await.unwrap() {
+            if let Some(end) = end_of_snapshot(&bytes) {
+                bytes.truncate(end);
+                break;
+            }
+        }
         let text = String::from_utf8(bytes).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{text:?}"));
         let body = serde_json::from_str(body).unwrap_or_else(|_| body.into());
         Self { status: head[9..12].parse().unwrap(), head: head.to_lowercase(), body }
     }
+}
+
+/// Returns where the first event of the dashboard's stream ends. The stream itself never ends.
+fn end_of_snapshot(bytes: &[u8]) -> Option<usize> {
+    let text = String::from_utf8_lossy(bytes);
+    let start = text.find("\nevent: snapshot\n")?;
+    Some(start + text[start..].find("\n\n")?)
 }
 
 #[derive(Clone)]
@@ -64,8 +76,8 @@ impl Api {
         send(self.address, &request, &headers).await
     }
 
-    /// Requests a route outside `/api/v1`.
-    pub(super) async fn released(&self, request: &str) -> Response {
+    /// Requests a path below the mount point, without checking it against the OpenAPI file.
+    pub(super) async fn raw(&self, request: &str) -> Response {
         Response::read(self.open(request, 0).await).await
     }
 

@@ -289,14 +289,14 @@ fn routes(method: &'static str) -> impl Iterator<Item = String> {
 
 /// Sends every read-only request, and returns each with its response.
 async fn read_all(api: &Api, jobs: &[String], finished: &[String]) -> Vec<String> {
-    let others = ["api/jobs", "api/jobs/{id}", "api/counts", "metrics", "healthz", "readyz"];
+    let others = ["metrics", "healthz", "readyz"];
     let mut shown = Vec::new();
     for route in routes("GET").chain(others.map(|path| format!("GET /{path}"))) {
         let mut has_answered = !route.contains("/api/");
         // Request event streams only for finished jobs, because the stream of an unfinished job
         // does not end.
         for request in requests(&route, if route.ends_with("/events") { finished } else { jobs }) {
-            let response = api.released(&request).await;
+            let response = api.raw(&request).await;
             has_answered |= response.status == 200;
             shown.push(format!("{request}: {}", response.body));
         }
@@ -366,7 +366,7 @@ async fn check(store: Store) {
     // describe a job.
     for route in ["PUT", "POST", "DELETE"].into_iter().flat_map(routes) {
         for request in requests(&route, &jobs) {
-            let shown = shops[0].api.released(&request).await.body.to_string();
+            let shown = shops[0].api.raw(&request).await.body.to_string();
             assert!(!shown.contains(MARK), "{request}: {shown}");
         }
     }

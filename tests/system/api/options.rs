@@ -291,10 +291,8 @@ impl Site {
         while by_client.is_empty() {
             by_client = self.client.search(&query, None, 1).await.unwrap().jobs;
         }
-        let released = api.released(&format!("GET /api/jobs/{id}")).await.body;
-        let old_list = api.released(&format!("GET /api/jobs?tenant={tenant}")).await.body;
         let line = cli(format!("jobs --tenant {tenant} --json"));
-        for job in [&line, &shown, &old_list["jobs"][0], &listed["jobs"][0]] {
+        for job in [&line, &shown, &listed["jobs"][0]] {
             assert_eq!(job["queue"], "mail", "{job}");
             // A schedule's job has no delay, so it may no longer be `scheduled`.
             assert!(matches!(way, FrontEnd::Schedule) || job["status"] == "scheduled", "{job}");
@@ -308,11 +306,9 @@ impl Site {
                 json!(self.client.job_details(id).await.unwrap().unwrap().options),
             ),
             ("jobs", line["options"].clone()),
-            ("GET /api/jobs", old_list["jobs"][0]["options"].clone()),
             ("jobs ID", shown["options"].clone()),
             ("GET /jobs", listed["jobs"][0]["options"].clone()),
             ("GET /jobs/ID", in_detail.into()),
-            ("GET /api/jobs/ID", released["options"].clone()),
         ] {
             assert_eq!(options, json!(expected), "{way_out} of {tenant}");
         }

@@ -28,11 +28,6 @@ async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
         for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
             shown.push(api.ok(&route.replace("{id}", &id)).await);
         }
-        for route in ["GET /api/jobs".into(), format!("GET /api/jobs/{id}")] {
-            let response = api.released(&route).await;
-            assert_eq!(response.status, 200);
-            shown.push(response.body);
-        }
         detail = api.ok(&format!("GET /jobs/{id}")).await;
         let stored = shop.mesh.job_details(id.parse().unwrap()).await.unwrap().unwrap();
         assert!(stored.arguments.contains(SECRET), "the handler gets the real value");
@@ -98,9 +93,6 @@ async fn value_quoted_in_decoding_error_is_hidden_and_not_searchable() {
         let mut shown = Vec::new();
         for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
             shown.push(api.ok(&route.replace("{id}", &id)).await);
-        }
-        for route in ["GET /api/jobs".into(), format!("GET /api/jobs/{id}")] {
-            shown.push(api.released(&route).await.body);
         }
         for body in shown {
             assert!(!body.to_string().contains("invalid type"), "{body}");

@@ -42,10 +42,10 @@ async fn reconnecting_after_the_outcome_ends_the_event_stream() {
     for arguments in [json!(1), json!({ "error": "no" })] {
         let job = shop.api.run(json!({ "handler": "echo", "arguments": arguments })).await;
         let request = format!("GET /api/v1/jobs/{}/events", text(&job["id"]));
-        let events = text(&shop.api.released(&request).await.body);
+        let events = text(&shop.api.raw(&request).await.body);
         let last = events.lines().find_map(|it| it.strip_prefix("id: ")).unwrap();
         for (id, status) in [(last, 204), ("other", 200)] {
-            let again = shop.api.with(&format!("Last-Event-ID: {id}")).released(&request).await;
+            let again = shop.api.with(&format!("Last-Event-ID: {id}")).raw(&request).await;
             assert_eq!(again.status, status);
             assert_eq!(text(&again.body).contains("event: outcome"), status == 200);
         }
@@ -69,7 +69,7 @@ async fn a_client_that_reconnects_gets_the_rest_of_the_output() {
         (0, "7", "outcome"),
     ] {
         let request = format!("GET /api/v1/jobs/{}/events?from={from}", text(&job["id"]));
-        let response = shop.api.with(&format!("Last-Event-ID: {last}")).released(&request).await;
+        let response = shop.api.with(&format!("Last-Event-ID: {last}")).raw(&request).await;
         let events = text(&response.body);
         let ids: Vec<_> = events.lines().filter_map(|it| it.strip_prefix("id: ")).collect();
         assert_eq!(ids.join(" "), expected, "{events}");

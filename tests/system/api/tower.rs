@@ -70,9 +70,9 @@ async fn each_route_answers_each_role_as_it_does_in_actix_web() {
     }
     assert_eq!(ada.ok("GET /session").await["user"], "ada");
     ada.with("Host: other.example").expect(421, "GET /session", "").await;
-    assert!(nested.released("GET /").await.head.contains("content-security-policy"));
-    assert_eq!(nested.released("HEAD /healthz").await.status, 200);
-    assert_eq!(nested.released("GET /nothing").await.status, 404);
+    assert!(nested.raw("GET /").await.head.contains("content-security-policy"));
+    assert_eq!(nested.raw("HEAD /healthz").await.status, 200);
+    assert_eq!(nested.raw("GET /nothing").await.status, 404);
 
     let large = "é".repeat(100_000);
     assert_eq!(ada.run(json!({ "handler": "echo", "arguments": large })).await["result"], large);
@@ -90,8 +90,8 @@ async fn local_policy_admits_no_client_whose_address_is_unknown() {
 async fn panic_in_a_login_hook_fails_only_its_request() {
     let (_dashboard, address) = start(Access::login(|_| async { panic!("no session") })).await;
     let api = Api::new(address, "/admin/jobs");
-    assert_eq!(api.released("GET /metrics").await.status, 500);
-    assert_eq!(api.released("GET /healthz").await.status, 200);
+    assert_eq!(api.raw("GET /metrics").await.status, 500);
+    assert_eq!(api.raw("GET /healthz").await.status, 200);
 }
 
 #[test_macros::actix]
@@ -113,7 +113,7 @@ async fn streams_and_waits_end_when_the_client_leaves_or_the_dashboard_closes() 
         timeout(Duration::from_secs(50), room).await.expect("the waits end before `wait_s`");
     }
 
-    let mut lines = BufReader::new(api.open("GET /api/events", 0).await).lines();
+    let mut lines = BufReader::new(api.open("GET /api/v1/dashboard/events", 0).await).lines();
     let read = async {
         while !lines.next_line().await.unwrap().unwrap().starts_with("data:") {}
         dashboard.close();

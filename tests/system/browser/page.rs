@@ -1,6 +1,5 @@
 //! Tests what the dashboard displays and how it responds to a user's actions.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use actix_web::{App, HttpServer};
@@ -46,9 +45,9 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.until("$('#stealing').ariaChecked == 'false'").await;
     tab.press("[aria-label='Add burst: us-east-1']").await;
     eventually("the burst is stored", async || {
-        let counts: BTreeMap<String, u64> =
-            serde_json::from_str(&ask(demo.address, "GET /api/counts", &[]).await.1).unwrap();
-        counts.values().sum::<u64>() == 1_200
+        let counted: serde_json::Value =
+            serde_json::from_str(&ask(demo.address, "GET /api/v1/jobs/count", &[]).await.1).unwrap();
+        counted["count"] == 1_200
     })
     .await;
     let cancel = "async ({ get, post }) => post(`jobs/${(await get('jobs')).jobs[0].id}/cancel`)";

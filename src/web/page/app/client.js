@@ -72,14 +72,14 @@ function disconnect(state, reason) {
 }
 
 /**
- * Sends a request to a path below `api/`, and returns the response if it is a success.
+ * Sends a request to a path below `api/v1/`, and returns the response if it is a success.
  * @param {string} path
  * @param {{ method?: string, body?: unknown, signal?: AbortSignal, timeoutMs?: number }} options
  * @throws {Failure}
  */
 export async function request(path, { method = "GET", body, signal, timeoutMs = TIMEOUT_MS } = {}) {
   const token = sessionStorage.getItem(TOKEN_KEY);
-  const response = await fetch(`api/${path}`, {
+  const response = await fetch(`api/v1/${path}`, {
     method,
     headers: { ...(token && { Authorization: `Bearer ${token}` }), ...(body ? { "Content-Type": "application/json" } : {}) },
     body: JSON.stringify(body),
@@ -119,5 +119,5 @@ export async function request(path, { method = "GET", body, signal, timeoutMs = 
  * @returns {Promise<T>}
  */
 export async function call(method, path, body) {
-  return (await request(`v1/${path}`, { method, body })).json();
+  return (await request(path, { method, body })).json();
 }
