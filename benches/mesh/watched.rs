@@ -44,8 +44,12 @@ fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
     // The readers and the scraper stop when the demo exits.
     std::thread::scope(|scope| {
         for _ in 0..readers {
-            scope
-                .spawn(|| assert!(get("/api/v1/dashboard/events").expect("a stream") > 5_000, "it was refused"));
+            scope.spawn(|| {
+                assert!(
+                    get("/api/v1/dashboard/events").expect("a stream") > 5_000,
+                    "it was refused"
+                )
+            });
         }
         while get("/metrics").is_ok() {
             std::thread::sleep(Duration::from_secs(1));

@@ -83,7 +83,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has queued jobs but is not starting any"
-          action: Run `meshwork jobs --state running` to find the jobs that hold the slots. Cancel the stuck jobs, and give their handlers a shorter timeout.
+          action: Run `meshwork jobs --status running` to find the jobs that hold the slots. Cancel the stuck jobs, and give their handlers a shorter timeout.
 
       - alert: MeshworkNodeQuarantined
         expr: meshwork_quarantines > 0
@@ -109,7 +109,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Handler {{ $labels.handler }} is failing {{ $value | humanizePercentage }} of its attempts"
-          action: Run `meshwork jobs --state failed` to see the errors. To keep jobs from using up their attempts while you fix the cause, pause their queue with `meshwork pause`.
+          action: Run `meshwork jobs --status retrying` to see the errors. To keep jobs from using up their attempts while you fix the cause, pause their queue with `meshwork pause`.
 
       - alert: MeshworkJobsDead
         expr: sum(increase(meshwork_jobs_failed_total[15m])) > 0
@@ -169,7 +169,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Tenant {{ $labels.tenant }} delays the running handlers of other tenants on {{ $labels.node }} by 100 ms or more"
-          action: Find the tenant's handler with `meshwork jobs --state running`. Make it yield between pieces of work, register it with job_blocking, or limit the tenant's concurrency. If it does little work, check the machine's CPU load.
+          action: Find the tenant's handler with `meshwork jobs --status running`. Make it yield between pieces of work, register it with job_blocking, or limit the tenant's concurrency. If it does little work, check the machine's CPU load.
 
       # The same alert for the tenants of a web server, which `register_web_tenants` exports. A tenant that
       # uses a tenth of a thread is not a bystander, because it may be waiting behind its own requests.

@@ -14,8 +14,10 @@ use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::sorted::SortedSet;
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::{
-    ClaimDue, Finish, FinishedAttempt, JobFilter, JobSummary, ListJobs, NextDue, ReadJob, Start,
+    ClaimDue, Finish, FinishedAttempt, JobQuery, JobStatus, JobSummary, NextDue, ReadJob, Start,
 };
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
@@ -206,14 +208,21 @@ impl TestDriver {
         if state.is_final() {
             return None;
         }
-        let filter = JobFilter {
-            states: vec![JobState::Failed],
-            tenant: Some(tenant),
-            key: key.as_deref().map(str::to_owned),
-            ..JobFilter::default()
-        };
-        let page = self.ask(ListJobs { filter, before: None, max: 1 }).await;
-        page.jobs.first()?.due_in.filter(|it| it.as_millis() > 0)
+        let mut query = JobQuery::default();
+        (query.statuses, query.tenant) = (vec![JobStatus::Retrying], Some(tenant));
+        query.key = key.as_deref().map(str::to_owned);
+        self.find(query).await.first()?.due_in.filter(|it| it.as_millis() > 0)
+    }
+
+    /// Returns all jobs that match `query`.
+    pub(super) async fn find(&self, query: JobQuery) -> Vec<JobSummary> {
+        let (mut walk, mut jobs) = (Walk::new(query, None), Vec::new());
+        while let Some(scan) = walk.scan(LIST_MAX) {
+            let Scanned { hits, next } = self.ask(scan).await;
+            jobs.extend(hits.into_iter().map(|(_, hit)| hit.summary));
+            walk.advance(next);
+        }
+        jobs
     }
 
     async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {

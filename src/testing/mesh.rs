@@ -12,12 +12,11 @@ use meshwork_actors::live::hub::TEST_LEASE;
 use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::flow::REPLAYING;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::job::Disposition;
 use meshwork_protocol::job::encoding::{Halted, StepBackoff};
-use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::{
-    JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Retire,
+    JobQuery, JobStatus, JobSummary, Lookup, ReadJob, Register, Retire,
 };
 use tokio::sync::oneshot;
 
@@ -325,23 +324,19 @@ impl TestMesh {
     /// # Panics
     /// Panics if the arguments of one of these jobs cannot be deserialized as `J`.
     pub async fn enqueued<J: Job>(&self) -> Vec<Enqueued<J>> {
-        let states = JobState::ALL.into_iter().filter(|state| !state.is_final()).collect();
-        let filter = JobFilter { states, handler: J::NAME.parse().ok(), ..JobFilter::default() };
-        let (mut all, mut next) = (Vec::new(), Some(None));
-        while let Some(before) = next {
-            let page =
-                self.driver.ask(ListJobs { filter: filter.clone(), before, max: LIST_MAX }).await;
-            for summary in page.jobs {
-                let record =
-                    self.driver.ask(ReadJob { job: summary.id }).await.expect("none is removed");
-                if record.replaced_by.is_some() {
-                    continue;
-                }
-                let job = serde_json::from_str(&record.spec.arguments)
-                    .expect("failed to deserialize the job's arguments");
-                all.push(Enqueued { job, summary });
+        let mut query = JobQuery::default();
+        query.statuses = JobStatus::ALL.into_iter().filter(|status| !status.is_final()).collect();
+        (query.handler, query.newest_first) = (J::NAME.parse().ok(), true);
+        let mut all = Vec::new();
+        for summary in self.driver.find(query).await {
+            let record =
+                self.driver.ask(ReadJob { job: summary.id }).await.expect("none is removed");
+            if record.replaced_by.is_some() {
+                continue;
             }
-            next = page.next.map(Some);
+            let job = serde_json::from_str(&record.spec.arguments)
+                .expect("failed to deserialize the job's arguments");
+            all.push(Enqueued { job, summary });
         }
         all.reverse();
         all

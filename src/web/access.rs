@@ -389,10 +389,7 @@ impl Access {
         self.authenticate(request).await
     }
 
-    pub(super) async fn may_change(
-        &self,
-        request: &HttpRequest,
-    ) -> Result<Principal, ApiError> {
+    pub(super) async fn may_change(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         self.check_host(request)?;
         let forgery = || {
             ApiError::forbidden(

@@ -207,7 +207,7 @@ mod tests {
         };
         publish(1);
         let mut events = Box::pin(FrameReader(frames.subscribe()).events());
-        let mut next = || events.next().now_or_never().flatten().map(Result::unwrap);
+        let mut next = || events.next().now_or_never().flatten();
         assert_eq!(
             next().unwrap(),
             "event: snapshot\ndata: {\"missed\":0,\"state\":{\"n\":1}}\n\n"

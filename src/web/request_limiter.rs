@@ -69,7 +69,8 @@ pub(super) async fn limit_requests(
     next: Next<impl MessageBody>,
 ) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
     let route = request.path().strip_prefix("/api/v1/");
-    let is_exempt = |route: &str| matches!(route, "session" | "overview") || route.starts_with("dashboard/");
+    let is_exempt =
+        |route: &str| matches!(route, "session" | "overview") || route.starts_with("dashboard/");
     let may_wait = route.is_some_and(|route| !is_exempt(route));
     let limiter = request.app_data::<RequestLimiter>().filter(|_| may_wait);
     let guard = limiter.map(|it| it.take(request.method().is_safe())).transpose()?.map(Rc::new);

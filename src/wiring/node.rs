@@ -195,10 +195,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     let (live, commands) = Live::channel(w.writes("LiveHub", &metrics));
     let table = Arc::<ArcSwap<MemberTable>>::default();
     let token = identity.process.token.expect("a starting node draws a token");
-    let linker = Arc::new(Linker::new(
-        token,
-        store.lease_of.clone(),
-    ));
+    let linker = Arc::new(Linker::new(token, store.lease_of.clone()));
     let shared = Shared {
         linker,
         identity,

@@ -17,7 +17,7 @@ fn flood_of_dead_jobs_is_counted_and_hides_no_other_handler() {
         let mut node = shell.node("--log-format json --run 'many=exit 65' --run 'one=exit 65'");
         shell.run(0, r#"yes '{"handler": "many"}' | head -60 | meshwork enqueue --from -"#);
         let id = shell.run(0, "meshwork enqueue one --queue mail --tenant acme");
-        shell.until("test $(meshwork jobs --state dead --limit 0 --json | wc -l) = 61");
+        shell.until("test $(meshwork jobs --status dead --limit 0 --json | wc -l) = 61");
         if stops {
             node.terminate();
             node.wait();

@@ -366,7 +366,7 @@ fn reversed_dependency_chain_is_stored_completely_or_not_at_all() {
     assert!(it.stderr.ends_with("because of a missing prerequisite: 2000\n"), "{}", it.stderr);
     chain.push(job(0, &[]));
     assert_eq!(importer.import("in", to_lines(&chain), &["a"]).arguments.len(), 2_101);
-    assert_eq!(ids(importer.0.path(), &["--state", "queued,cancelled"]), [id(0)]);
+    assert_eq!(ids(importer.0.path(), &["--status", "due,cancelled"]), [id(0)]);
 }
 
 #[test]

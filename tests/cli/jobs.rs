@@ -429,8 +429,8 @@ fn command_errors_suggest_a_remedy() {
         (&["jobs", "--db", "letter"], 1, "--db: letter is not a SQLite database"),
         (&["jobs", "7"], 2, "[ID]"),
         (&["jobs", ID], 1, "the store has no job 019b2a5e"),
-        (&["jobs", ID, "--state", "dead"], 2, "cannot be used with"),
-        (&["jobs", "--state", "asleep"], 2, "expected one of scheduled, queued, claimed, running"),
+        (&["jobs", ID, "--status", "dead"], 2, "cannot be used with"),
+        (&["jobs", "--status", "asleep"], 2, "use due, scheduled, running, retrying"),
         (&["jobs", "--since", "yesterday"], 2, "'--since <AGE|DATE>'"),
         (&["enqueue"], 2, "<HANDLER>"),
         (&["enqueue", "two words"], 2, "[HANDLER]"),
@@ -447,7 +447,7 @@ fn command_errors_suggest_a_remedy() {
         (&["retry", "--handler", "a"], 2, "--dead"),
         (&["cancel"], 2, "<IDS>..."),
         (&["prune"], 2, "--older-than <AGE>"),
-        (&["prune", "--older-than", "1d", "--state", "queued"], 2, "succeeded, cancelled, dead"),
+        (&["prune", "--older-than", "1d", "--status", "due"], 2, "succeeded, cancelled, dead"),
     ] {
         let (stdout, stderr, status) = run(temp, args);
         assert_eq!((&*stdout, status), ("", Some(code)), "{args:?}: {stderr}");

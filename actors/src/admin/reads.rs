@@ -12,15 +12,15 @@ use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::redaction::ChildHandlers;
 use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
-use meshwork_protocol::store::inspect::search::{Hit, Scan, flow_version};
+use meshwork_protocol::store::inspect::search::{Hit, flow_version};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::limits::rules::LimitStatus;
 use meshwork_protocol::store::{
-    CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
-    JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,
-    QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadWaits, StepRecord, StoreResult,
+    CountJobs, Counts, Describe, FoundJob, JobDetails, JobRecord, JobRow, JobStatus, JobSummary,
+    ListLimits, ListNodes, ListQueues, Lookup, NodeStatus, QueueStatus, ReadJob, ReadOptions,
+    ReadPrerequisites, ReadWaits, StepRecord, StoreResult,
 };
 use serde::Serialize;
 
@@ -248,21 +248,6 @@ impl Admin<'_> {
             }
         }
         Ok(pairs)
-    }
-
-    /// Lists one page of jobs, using the filter type of the released API.
-    pub async fn list(self, page: ListJobs) -> StoreResult<JobPage> {
-        self.store.call(page).await
-    }
-
-    /// Like [`list`](Self::list), with the jobs [annotated](Self::annotate).
-    pub async fn list_annotated(
-        self,
-        page: ListJobs,
-    ) -> StoreResult<(Vec<Listed>, Option<ListPlace>)> {
-        let mut scanned = self.store.call(Scan::from(&page)).await?;
-        let jobs = scanned.hits.drain(..).map(|(_, hit)| hit).collect();
-        Ok((self.annotate(jobs).await?, JobPage::from(scanned).next))
     }
 
     /// Counts all jobs by state.

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::{JobState, Recorded};
+use meshwork_protocol::job::Recorded;
 use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
-use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, StoreResult};
+use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, JobStatus, StoreResult};
 
 use super::Admin;
 use super::changes::Skipped;
@@ -98,14 +98,14 @@ impl Admin<'_> {
                 with_roots(vec![jobs], with_dependants)
             }
             RetrySelection::Dead { query, with_dependants } => {
-                with_roots(self.failed(query, JobState::Dead).await?, with_dependants)
+                with_roots(self.failed(query, JobStatus::Dead).await?, with_dependants)
             }
             RetrySelection::Halted(mut query) => {
                 query.halted = true;
-                return self.failed(query, JobState::Failed).await;
+                return self.failed(query, JobStatus::Retrying).await;
             }
             RetrySelection::Dependants(query) => {
-                return self.failed(query, JobState::Cancelled).await;
+                return self.failed(query, JobStatus::Cancelled).await;
             }
             RetrySelection::DependantsOf(job) => (vec![job], Vec::new()),
         };
@@ -121,14 +121,14 @@ impl Admin<'_> {
         Ok(batches)
     }
 
-    /// Lists the jobs in `state`, oldest page first. Cancelled jobs are listed only if a failed
+    /// Lists the jobs with `status`, oldest page first. Cancelled jobs are listed only if a failed
     /// prerequisite caused the cancellation.
-    async fn failed(self, mut query: JobQuery, state: JobState) -> StoreResult<Vec<Vec<JobId>>> {
-        query.states = vec![state];
+    async fn failed(self, mut query: JobQuery, status: JobStatus) -> StoreResult<Vec<Vec<JobId>>> {
+        query.statuses = vec![status];
         let (mut pages, mut batches) = (self.pages(query), Vec::new());
         while let Some(page) = pages.next(LIST_MAX).await? {
             let mut jobs: Vec<JobId> = page.into_iter().map(|job| job.summary.id).collect();
-            if state == JobState::Cancelled {
+            if status == JobStatus::Cancelled {
                 let mut rows = self.lookup(jobs).await?;
                 rows.retain(|row| row.recorded == Some(Recorded::DependencyFailed));
                 jobs = rows.into_iter().map(|row| row.id).collect();

@@ -246,11 +246,7 @@ impl StreamHandler<RawDatagram> for GossipSocket {
             // sender does use it, the sender's TCP ping will confirm that and merge the two link
             // groups.
             Ok(it)
-                if self
-                    .endpoint
-                    .linker
-                    .iter()
-                    .any(|linker| !linker.group().accepts(it.group)) =>
+                if self.endpoint.linker.iter().any(|linker| !linker.group().accepts(it.group)) =>
             {
                 metrics.datagrams_of_other_mesh.increment();
                 tracing::debug!(%from, "dropped a datagram of another link group");

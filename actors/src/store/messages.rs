@@ -49,10 +49,10 @@ use meshwork_protocol::store::nodes::reports::{
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
-    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues,
-    Lookup, NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap,
-    Register, Release, Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink,
-    Start, StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
+    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListLimits, ListQueues, Lookup, NextDue,
+    NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
+    Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink, Start, StoreError,
+    StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
 };
 use tokio::sync::oneshot;
 
@@ -364,7 +364,6 @@ store_handle! {
     next_due: NextDue,
     handlers_of: HandlersOf,
     unserved: Unserved,
-    list: ListJobs,
     scan: Scan,
     horizon: ReadHorizon,
     describe: Describe,

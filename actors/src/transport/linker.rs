@@ -43,10 +43,7 @@ impl fmt::Debug for Linker {
 
 impl Linker {
     /// Creates the linker of the node that has registered with `token`.
-    pub fn new(
-        token: ProcessToken,
-        lease_of: StoreRecipient<LeaseOf>,
-    ) -> Self {
+    pub fn new(token: ProcessToken, lease_of: StoreRecipient<LeaseOf>) -> Self {
         Self {
             group: Mutex::new(LinkGroup::new(token)),
             lease_of,

@@ -12,7 +12,8 @@ use meshwork_actors::store::messages::{Close, StoreHandle};
 use meshwork_actors::store::sqlite::{Durability, OpenError, SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{FencingToken, Generation, QueueName};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Overrides, Terms};
-use meshwork_protocol::store::inspect::bounds::LIST_SCAN_MAX;
+use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
+use meshwork_protocol::store::inspect::search::{Scan, Walk};
 use meshwork_protocol::store::*;
 use rusqlite::Connection;
 
@@ -123,9 +124,8 @@ async fn older_database_is_migrated_with_its_jobs() {
     insert(&store, &a, vec![unclaimed(tuned.clone(), "a")]).await;
     assert_eq!(*claim_due(&store, &a, 1).await[0].spec, tuned);
     // The migration gave the finished job a tenant, by which it can be listed and claimed.
-    let filter = JobFilter { tenant: Some(spec(3).tenant), ..JobFilter::default() };
-    let listed = ask(&store, ListJobs { filter, before: None, max: 1 }).await.unwrap();
-    assert_eq!(listed.jobs[0].id, id(2));
+    let listed = summaries(&store, |it| it.tenant = Some(spec(3).tenant)).await;
+    assert_eq!(listed[0].id, id(2));
     assert_eq!(ask(&store, RetryJobs { jobs: vec![id(3)] }).await, Ok(vec![id(3)]));
     assert_eq!(*claim_due(&store, &a, 1).await[0].spec, spec(3));
 }
@@ -477,28 +477,27 @@ async fn unreadable_row_does_not_block_other_claims() {
 }
 
 #[test_macros::actix]
-async fn list_scans_bounded_number_of_jobs_per_request() {
+async fn search_scans_bounded_number_of_jobs_per_request() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let rare = JobSpec { handler: handler("rare"), ..spec(0) };
     insert(&t.store, &a, vec![unclaimed(rare, "a")]).await;
-    insert(&t.store, &a, (1..=2 * LIST_SCAN_MAX).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    insert(&t.store, &a, (1..=2 * SCAN_ROWS_MAX).map(|n| unclaimed(spec(n), "a")).collect()).await;
     let pages = async || {
-        let (mut before, mut pages) = (None, Vec::new());
-        loop {
-            let filter = JobFilter { handler: Some(handler("rare")), ..JobFilter::default() };
-            let page = ask(&t.store, ListJobs { filter, before, max: 9 }).await.unwrap();
-            pages.push(page.jobs.iter().map(|job| job.id).collect::<Vec<_>>());
-            match page.next {
-                Some(next) => before = Some(next),
-                None => return pages,
-            }
+        let mut query = JobQuery::default();
+        query.handler = Some(handler("rare"));
+        let (mut walk, mut pages) = (Walk::new(query, None), Vec::new());
+        while let Some(scan) = walk.scan(9) {
+            let scanned = ask(&t.store, Scan { time: Duration::MAX, ..scan }).await.unwrap();
+            pages.push(scanned.hits.iter().map(|(_, hit)| hit.summary.id).collect::<Vec<_>>());
+            walk.advance(scanned.next);
         }
+        pages
     };
     assert_eq!(pages().await, [vec![], vec![], vec![id(0)]]);
     // Deleted jobs do not count towards the scan limit.
-    let gap = "DELETE FROM job_states WHERE seq BETWEEN 2 AND 30000";
-    Connection::open(t.path()).unwrap().execute_batch(gap).unwrap();
+    let gap = format!("DELETE FROM job_states WHERE seq BETWEEN 2 AND {}", SCAN_ROWS_MAX * 3 / 2);
+    Connection::open(t.path()).unwrap().execute_batch(&gap).unwrap();
     assert_eq!(pages().await, [vec![id(0)]]);
 }
 

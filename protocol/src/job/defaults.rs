@@ -42,5 +42,4 @@ impl Inherits {
     pub fn number(self) -> Option<u8> {
         self.any().then(|| u8::from(self.queue) + 2 * u8::from(self.attempts))
     }
-
 }

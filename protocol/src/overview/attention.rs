@@ -99,14 +99,14 @@ impl AttentionKind {
         Self::PausedQueue,
         Self::MissedSchedule,
         Self::Limit,
-            Self::HaltedFlow,
-            Self::UnreadableActor,
-            Self::FailingSingleton,
-            Self::StuckJob,
-            Self::BlockedKey,
-            Self::StalledQueue,
-            Self::AbsentSingleton,
-            Self::DeadCompensation,
+        Self::HaltedFlow,
+        Self::UnreadableActor,
+        Self::FailingSingleton,
+        Self::StuckJob,
+        Self::BlockedKey,
+        Self::StalledQueue,
+        Self::AbsentSingleton,
+        Self::DeadCompensation,
     ];
 
     /// Returns the name of the kind, as shown in JSON and metrics.

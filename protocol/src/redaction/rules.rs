@@ -83,7 +83,7 @@ impl Redaction {
             waits_for: _,
             unique: _,
             metadata,
-            states: _,
+            newest_first: _,
             error: _,
             ignores_quotes,
             arguments,

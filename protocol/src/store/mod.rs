@@ -34,7 +34,6 @@ pub use self::inspect::census::{CountJobs, Counts};
 pub use self::inspect::jobs::{
     AttemptError, JobDetails, JobRecord, JobSummary, ReadJob, ReadOptions,
 };
-pub use self::inspect::search::list::{JobFilter, JobPage, ListJobs, ListPlace};
 pub use self::inspect::search::{
     BadCursor, BulkProgress, Describe, ErrorGroup, ErrorGroups, FoundJob, JobCount, JobQuery,
     ReadHorizon, Scan, SearchCursor, SearchPage,

@@ -190,12 +190,9 @@ impl Responder {
         let (versions, byte, message) = split_prefix(local.mesh.version, opening)?;
         match (byte, message) {
             (CLEAR, _) if !local.keyring.accepts(None) => Err(StreamError::NotSealed),
-            (CLEAR, hello) => Ok(Self {
-                noise: None,
-                versions,
-                peer: versions.decode(hello)?,
-                fingerprint: None,
-            }),
+            (CLEAR, hello) => {
+                Ok(Self { noise: None, versions, peer: versions.decode(hello)?, fingerprint: None })
+            }
             (byte, message) => {
                 let opened = local.keyring.candidates(byte).find_map(|key| {
                     let mut noise = Noise::new(

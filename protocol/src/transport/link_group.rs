@@ -104,5 +104,4 @@ mod tests {
             assert_eq!([b.accepts(older), b.accepts(newer)], [verdict.is_ok(), true]);
         }
     }
-
 }

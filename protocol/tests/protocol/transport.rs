@@ -137,8 +137,7 @@ fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
 #[test]
 fn encrypted_messages_match_independently_computed_bytes() {
     assert_eq!(key(1).id().to_string(), "9bed24fb");
-    let [mut a, b] =
-        ["a", "b"].map(|name| Node::ahead(name, keyring(&[1]), 0));
+    let [mut a, b] = ["a", "b"].map(|name| Node::ahead(name, keyring(&[1]), 0));
     assert_eq!(
         hex(&a.seal(&b, b"hello")),
         "6d77099b48c7461707070707070707070707070707070707568955e6c0d45cb544f36d57\

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
-use clap::error::ErrorKind;
 use clap::CommandFactory;
+use clap::error::ErrorKind;
 
 use super::*;
 use crate::cli::settings;
@@ -149,7 +149,7 @@ fn every_status_flag_sets_its_value() {
         ("status --socket a.sock --watch", None, Some("a.sock"), false, true),
     ] {
         let Command::Status(args) = parse(line).unwrap() else { panic!("{line}") };
-        assert_eq!(args.node.node.as_ref().map(meshwork::NodeId::as_str), node);
+        assert_eq!(args.node.node.as_ref().map(NodeId::as_str), node);
         assert_eq!(args.node.socket.as_deref(), socket.map(Path::new));
         assert_eq!((args.json, args.watch), (json, watch));
     }

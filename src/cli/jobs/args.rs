@@ -118,8 +118,8 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
                   attempts. A waiting job shows what it waits for.",
     after_help = "Examples:\n  \
                   meshwork jobs --db jobs.db                          list the newest 20\n  \
-                  meshwork jobs --state running                       list running jobs\n  \
-                  meshwork jobs --state failed,dead --since 1h        list recent failures\n  \
+                  meshwork jobs --status running                      list running jobs\n  \
+                  meshwork jobs --status retrying,dead --since 1h     list recent failures\n  \
                   meshwork jobs --status due --queue mail             list a queue's backlog\n  \
                   meshwork jobs --arguments ada@example.com           find a customer's jobs\n  \
                   meshwork jobs 019b2a5e-3c1f-7000-8000-0123456789ab  show one job\n  \
@@ -127,7 +127,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
     /// Print the job's output as it arrives, and then its outcome. Exits with 1 unless the job succeeds
@@ -142,16 +142,14 @@ pub(crate) struct JobsArgs {
     #[arg(long, value_name = "TEXT")]
     pub(crate) key: Option<String>,
 
-    /// Only jobs in these states: scheduled, queued, claimed, running, succeeded, failed (will be retried),
-    /// dead (failed permanently), cancelled
-    #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = parse_state)]
-    pub(crate) state: Vec<JobState>,
-
     /// Only jobs with these statuses, as `meshwork queues` counts them: due, scheduled, running, retrying,
-    /// succeeded, dead, cancelled. Faster than --state in a large database, but waiting jobs are listed by
-    /// handler and queue
-    #[arg(long, value_name = "STATUS", value_delimiter = ',', conflicts_with = "state")]
+    /// succeeded, dead, cancelled. Waiting jobs are listed by handler and queue, unless you add --newest-first
+    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
     pub(crate) status: Vec<JobStatus>,
+
+    /// List newest first, and miss no job whose status changes meanwhile. Slow in a large database
+    #[arg(long, requires = "status")]
+    pub(crate) newest_first: bool,
 
     /// Only jobs with this unique key
     #[arg(long, value_name = "TEXT")]
@@ -227,10 +225,10 @@ pub(crate) struct OfArgs {
 }
 
 impl OfArgs {
-    /// Returns the query for these jobs in any of `states`.
-    pub(crate) fn query(&self, states: &[JobState]) -> JobQuery {
+    /// Returns the query for these jobs with any of `statuses`.
+    pub(crate) fn query(&self, statuses: &[JobStatus]) -> JobQuery {
         let mut query = JobQuery::default();
-        query.states = states.to_vec();
+        query.statuses = statuses.to_vec();
         Self {
             handler: query.handler,
             tenant: query.tenant,
@@ -309,7 +307,7 @@ pub(crate) struct RetryArgs {
                   The exit status is 1 when a job has already finished or does not exist.",
     after_help = "Examples:\n  \
                   meshwork cancel 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
-                  meshwork jobs --state scheduled --limit 0 --json |\n    \
+                  meshwork jobs --status scheduled --limit 0 --json |\n    \
                   jq -r .id | xargs meshwork cancel"
 )]
 pub(crate) struct CancelArgs {
@@ -328,7 +326,7 @@ pub(crate) struct CancelArgs {
                   Errors that differ only in numbers or ids are grouped together.",
     after_help = "Examples:\n  \
                   meshwork dead --db jobs.db\n  \
-                  meshwork jobs --state dead --handler resize  list the individual jobs\n  \
+                  meshwork jobs --status dead --handler resize  list the individual jobs\n  \
                   meshwork retry --dead --handler resize       requeue them after a fix"
 )]
 pub(crate) struct DeadArgs {
@@ -349,23 +347,23 @@ pub(crate) struct DeadArgs {
                   the jobs that are kept forever.\n\n\
                   A SQLite file shrinks as jobs are deleted.",
     after_help = "Examples:\n  \
-                  meshwork prune --older-than 2d                delete succeeded and cancelled\n  \
-                  meshwork prune --older-than 90d --state dead  delete dead jobs"
+                  meshwork prune --older-than 2d                 delete succeeded and cancelled\n  \
+                  meshwork prune --older-than 90d --status dead  delete dead jobs"
 )]
 pub(crate) struct PruneArgs {
     /// Only jobs that finished at least this long ago, such as 12h or 7d
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     pub(crate) older_than: Duration,
 
-    /// Only jobs in these final states: succeeded, cancelled, dead
+    /// Only jobs with these final statuses: succeeded, cancelled, dead
     #[arg(
         long,
-        value_name = "STATE",
+        value_name = "STATUS",
         value_delimiter = ',',
         default_value = "succeeded,cancelled",
         value_parser = parse_final
     )]
-    pub(crate) state: Vec<JobState>,
+    pub(crate) status: Vec<JobState>,
 
     /// Count the jobs, and delete nothing
     #[arg(long)]
@@ -440,18 +438,10 @@ pub(crate) struct ResumeArgs {
     pub(crate) store: StoreArgs,
 }
 
-/// Parses the name of a job state.
-fn parse_state(text: &str) -> Result<JobState, String> {
-    state_among(text, &JobState::ALL)
-}
-
-/// Parses the name of a final job state.
+/// Parses a final status. Finished jobs are stored in the state of the same name.
 fn parse_final(text: &str) -> Result<JobState, String> {
-    state_among(text, &[JobState::Succeeded, JobState::Cancelled, JobState::Dead])
-}
-
-fn state_among(text: &str, states: &[JobState]) -> Result<JobState, String> {
-    let found = states.iter().find(|state| state.name() == text).copied();
+    let states = [JobState::Succeeded, JobState::Cancelled, JobState::Dead];
+    let found = states.into_iter().find(|state| state.name() == text);
     found.ok_or_else(|| {
         let names: Vec<_> = states.iter().map(|state| state.name()).collect();
         format!("expected one of {}", names.join(", "))

@@ -101,7 +101,7 @@ pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
         let mut signals = ShutdownSignals::new()
             .map_err(|e| format!("failed to install signal handlers: {e}"))?;
         let pruning = PruneOptions {
-            states: &args.state,
+            states: &args.status,
             age: args.older_than,
             includes_kept: args.include_forever,
             is_dry_run: args.dry_run,

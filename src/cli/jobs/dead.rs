@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::admin::JobState;
+use meshwork::admin::JobStatus;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{ErrorGroup, Grouper};
@@ -18,7 +18,7 @@ use crate::cli::text::{new_table, push};
 /// Prints the dead jobs, grouped by handler and error.
 pub(crate) fn run(args: &DeadArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
-        let mut pages = admin.pages(args.of.query(&[JobState::Dead]));
+        let mut pages = admin.pages(args.of.query(&[JobStatus::Dead]));
         let mut grouper = Grouper::default();
         while let Some(jobs) = pages.next(LIST_MAX).await? {
             jobs.into_iter().for_each(|job| grouper.add(job.summary));

@@ -33,7 +33,9 @@ pub(crate) fn run(args: &JobsArgs) -> ExitCode {
 async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
     // Request no prerequisites for the text output, which lists them separately with their states.
     let found = admin.inspect(job, if json { usize::MAX } else { 0 }).await?;
-    let found = found.ok_or_else(|| format!("the store has no job {job}"))?;
+    let missing = || format!("the store has no job {job}");
+    let found = found.ok_or_else(missing)?;
+    let status = admin.describe(Describe::Jobs(vec![job])).await?.pop().ok_or_else(missing)?.status;
     let summary = &found.job.summary;
     // Look up the outcome, because the job's details do not say why it was cancelled. Ignore the
     // outcome if the state has changed since the details were read, as it does after a retry.
@@ -43,12 +45,10 @@ async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode
         admin.prerequisites(summary.id, if json { usize::MAX } else { AWAITED_SHOWN }).await?;
     let traced_job = admin.traced_job(&found).await?;
     let text = if json {
-        let described = admin.describe(Describe::Jobs(vec![summary.id])).await?.pop();
-        let status = described.map(|job| job.status);
         format!("{}\n", show::record_json(&found, &traced_job, status, outcome.as_ref(), &after))
     } else {
         let tree = tree::read(admin, summary, &traced_job.trace).await?;
-        show::record(&found, &traced_job, &tree, outcome.as_ref(), &after)
+        show::record(&found, &traced_job, status, &tree, outcome.as_ref(), &after)
     };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
@@ -56,8 +56,8 @@ async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode
 
 async fn list(admin: Admin<'_>, args: &JobsArgs) -> Fallible<ExitCode> {
     let now_ms = unix_ms();
-    let mut query = args.of.query(&args.state);
-    query.statuses.clone_from(&args.status);
+    let mut query = args.of.query(&args.status);
+    query.newest_first = args.newest_first;
     query.halted = args.halted;
     query.key.clone_from(&args.key);
     query.unique.clone_from(&args.unique);

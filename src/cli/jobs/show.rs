@@ -28,7 +28,7 @@ const SHOWN_ABOVE: [&str; 4] = ["id", "tenant", "max_attempts", "priority"];
 struct RecordLine<'a> {
     #[serde(flatten)]
     job: &'a Inspection,
-    status: Option<JobStatus>,
+    status: JobStatus,
     /// The outcome, if the job is in a final state.
     outcome: Option<&'a str>,
     /// The job's prerequisites, finished or not.
@@ -49,7 +49,7 @@ struct AwaitedLine {
 pub(super) fn record_json(
     job: &Inspection,
     traced_job: &TracedJob,
-    status: Option<JobStatus>,
+    status: JobStatus,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
@@ -103,12 +103,12 @@ pub(crate) fn list(
 pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
     let mut table = new_table();
     table.set_header([
-        "job", "state", "handler", "tenant", "attempts", "accepted", "detail", "error",
+        "job", "status", "handler", "tenant", "attempts", "accepted", "detail", "error",
     ]);
     for listed @ Listed { summary: job, .. } in jobs {
         table.add_row([
             job.id.to_string(),
-            state_name(job, listed.halted).into(),
+            status_name(listed.status, listed.halted).into(),
             job.handler.to_string(),
             job.tenant.to_string(),
             format!("{}/{}", job.attempts, job.max_attempts),
@@ -133,12 +133,12 @@ fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> Stri
     );
     let error =
         job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
-    let state = state_name(job, listed.halted);
-    format!("{id}  {state:<9}  {handler}\n    {}\n{error}", more.trim_end_matches(", "))
+    let status = status_name(listed.status, listed.halted);
+    format!("{id}  {status:<9}  {handler}\n    {}\n{error}", more.trim_end_matches(", "))
 }
 
-fn state_name(job: &JobSummary, is_halted: bool) -> &'static str {
-    if is_halted { "halted" } else { job.state.name() }
+fn status_name(status: JobStatus, is_halted: bool) -> &'static str {
+    if is_halted { "halted" } else { status.name() }
 }
 
 /// Returns `true` if a flow waits for a signal or for children. Its due time then says nothing about when
@@ -176,6 +176,7 @@ fn detail_text(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: 
 pub(super) fn record(
     Inspection { job, halted, waits_for, started_attempts, .. }: &Inspection,
     traced_job: &TracedJob,
+    status: JobStatus,
     tree: &str,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
@@ -183,7 +184,7 @@ pub(super) fn record(
     let JobDetails { summary, options, .. } = job;
     let outcome = recorded.map(outcome).filter(|outcome| *outcome != summary.state.name());
     let mut rows = vec![
-        ("state", state_name(summary, *halted).to_owned()),
+        ("status", status_name(status, *halted).to_owned()),
         ("handler", summary.handler.to_string()),
         ("tenant", summary.tenant.to_string()),
         ("attempts", format!("{} of {}", summary.attempts, summary.max_attempts)),
@@ -398,12 +399,12 @@ mod tests {
         assert_eq!(
             table(&jobs, 181_000).lines().collect::<Vec<_>>(),
             [
-                " job                                   state    handler  tenant  attempts  accepted  detail        error",
-                " 00000000-0003-7000-8000-000000000000  running  resize   acme    1/5       3m ago    on b",
+                " job                                   status    handler  tenant  attempts  accepted  detail        error",
+                " 00000000-0003-7000-8000-000000000000  running   resize   acme    1/5       3m ago    on b",
                 &format!(
-                    " 00000000-0002-7000-8000-000000000000  dead     resize   acme    1/5       3m ago    ended 2m ago  {cut}"
+                    " 00000000-0002-7000-8000-000000000000  dead      resize   acme    1/5       3m ago    ended 2m ago  {cut}"
                 ),
-                " 00000000-0001-7000-8000-000000000000  failed   resize   acme    1/5       3m ago    due in 2h     no answer [2J",
+                " 00000000-0001-7000-8000-000000000000  retrying  resize   acme    1/5       3m ago    due in 2h     no answer [2J",
             ]
         );
     }

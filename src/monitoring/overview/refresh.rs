@@ -244,8 +244,7 @@ async fn count(
     facts.error = None;
     let seen = compose(&facts, &view);
     census.onsets = onsets(&seen);
-    census.backlogs =
-        stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, &previous);
+    census.backlogs = stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, &previous);
     let record = serde_json::to_string(&census).expect("a census has only JSON types");
     let shared = store.call(WriteCensus { version: fastrand::i64(1..), record }).await;
     Ok(Some((census, shared)))

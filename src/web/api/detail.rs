@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::changes::ACTIONS;
-use super::request::{not_found, ApiRequest, ApiResult, ok};
+use super::request::{ApiRequest, ApiResult, not_found, ok};
 use super::timeline::{self, TimelineEvent};
 use crate::web::error::ApiError;
 

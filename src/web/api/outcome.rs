@@ -14,7 +14,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::request::{not_found, ApiRequest, ApiResult, ok};
+use super::request::{ApiRequest, ApiResult, not_found, ok};
 use crate::node::Mesh;
 use crate::web::connection::ClientWatch;
 use crate::web::dashboard::{Shared, WaiterKind};

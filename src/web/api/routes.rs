@@ -15,8 +15,8 @@ use super::filter::FILTER;
 use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use super::{
-    actors, changes, controls, dashboard, detail, enqueue, events, flows, outcome, overview, retention,
-    schedules, search,
+    actors, changes, controls, dashboard, detail, enqueue, events, flows, outcome, overview,
+    retention, schedules, search,
 };
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;

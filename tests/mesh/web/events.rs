@@ -15,10 +15,14 @@ async fn stalled_reader_gets_the_number_of_missed_events_instead_of_a_backlog() 
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let mut stalled = socket.connect(page.address()).await.unwrap();
-    stalled.write_all(b"GET /api/v1/dashboard/events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    stalled
+        .write_all(b"GET /api/v1/dashboard/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .await
+        .unwrap();
     stalled.peek(&mut [0]).await.unwrap();
 
-    let mut steady = send(page.address(), "GET /api/v1/dashboard/events", &[]).await.take(OVERFLOW_BYTES);
+    let mut steady =
+        send(page.address(), "GET /api/v1/dashboard/events", &[]).await.take(OVERFLOW_BYTES);
     let read = timeout(LIMIT, copy(&mut steady, &mut sink())).await.unwrap().unwrap();
     assert_eq!(read, OVERFLOW_BYTES);
 

@@ -233,7 +233,8 @@ impl Store<'_> {
         if self.listed.iter().any(|job| job["state"] == "running") {
             let mut node = self.node("recovery", &["--slots=0", "--lease-term=1s"]);
             node.wait_until("the jobs of the killed node are released", |_| {
-                self.ids(&["--state", "claimed,running"]).is_empty()
+                let jobs = self.json(&["jobs", "--limit", "0"]);
+                !jobs.iter().any(|job| matches!(text(job, "state"), "claimed" | "running"))
             });
         }
     }

@@ -90,7 +90,7 @@ async fn check(dir: ShellDir, db: &str, store: impl Fn() -> Store) {
     a.api.ok("POST /queues/q/pause").await;
     a.api.until("GET /overview", "/attention/0/kind", "unserved").await;
     a.mesh.shutdown(Duration::from_secs(9)).await;
-    cli("prune --older-than 0s --state succeeded,dead", "2");
+    cli("prune --older-than 0s --status succeeded,dead", "2");
 
     let b = start("b").await;
     for period in ["hour", "day", "week"] {

@@ -58,9 +58,7 @@ async fn check(dir: &ShellDir, db: &str) {
 
     api.until("GET /overview", "/totals/halted", 12).await;
     assert!(api.ok("GET /overview").await["attention"].to_string().contains("halted_flow"));
-    assert!(
-        api.raw("GET /metrics").await.body.to_string().contains("meshwork_halted_flows 12")
-    );
+    assert!(api.raw("GET /metrics").await.body.to_string().contains("meshwork_halted_flows 12"));
     assert_eq!(api.ok(&format!("GET /jobs/{}/outcome", id(1))).await["halted"], true);
     assert_eq!(api.find("halted=true").await.len(), 12);
     api.expect(400, "GET /jobs?halted=false", "").await;

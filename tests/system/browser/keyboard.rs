@@ -86,7 +86,8 @@ async fn hidden_tab_sends_no_requests() {
     assert_eq!(tab.value("sent.length").await, before);
     assert!(set_hidden(false).await.as_u64() > before.as_u64(), "it refreshes at once");
 
-    let open_streams = "sent.filter((it) => it.url == 'api/v1/dashboard/events' && !it.signal.aborted).length";
+    let open_streams =
+        "sent.filter((it) => it.url == 'api/v1/dashboard/events' && !it.signal.aborted).length";
     tab.view("mesh").await;
     tab.shows("#members", "alive").await;
     set_hidden(true).await;

@@ -46,7 +46,8 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.press("[aria-label='Add burst: us-east-1']").await;
     eventually("the burst is stored", async || {
         let counted: serde_json::Value =
-            serde_json::from_str(&ask(demo.address, "GET /api/v1/jobs/count", &[]).await.1).unwrap();
+            serde_json::from_str(&ask(demo.address, "GET /api/v1/jobs/count", &[]).await.1)
+                .unwrap();
         counted["count"] == 1_200
     })
     .await;

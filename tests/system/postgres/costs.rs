@@ -334,9 +334,10 @@ async fn do_everything(t: &Subject, first: u64) {
     let jobs: Vec<_> = (first..=n8).map(id).collect();
     ask(store, Cancel { jobs: jobs.clone() }).await.unwrap();
     assert!(ask(store, Lookup { jobs }).await.unwrap().iter().all(|row| row.state.is_final()));
-    for states in [vec![], vec![JobState::Dead], vec![JobState::Running]] {
-        let filter = JobFilter { states, ..JobFilter::default() };
-        ask(store, ListJobs { filter, before: None, max: 9 }).await.unwrap();
+    for statuses in [vec![], vec![JobStatus::Dead], vec![JobStatus::Running]] {
+        let mut query = JobQuery::default();
+        query.statuses = statuses;
+        ask(store, Walk::new(query, None).scan(9).unwrap()).await.unwrap();
     }
     let mut query = JobQuery::default();
     query.node = Some(node("b"));

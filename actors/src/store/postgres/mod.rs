@@ -95,7 +95,7 @@ use meshwork_protocol::store::nodes::reports::{
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
-    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
+    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListQueues, Lookup, NextDue,
     NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
     Renew, Request, Retake, Retire, RetryJobs, SetPaused, Shrink, Start, StoreResult, Transfer,
     Unserved, Unstart, WasQueueUsed,
@@ -425,7 +425,7 @@ tasks! {
     Leases, Write: ReadOutputEnds, ReadRevisions, ReadVersions;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, DeclareLeaseEnd;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
-    Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, RetryJobs, Prune, ReadBursts;
+    Bulk, Write: CountJobs, Unserved, ListQueues, WasQueueUsed, RetryJobs, Prune, ReadBursts;
     Bulk, Write: ReadOptions, ReadWaits, CheckRetry, CancelledDependants, Shrink, ListLimits;
 }
 

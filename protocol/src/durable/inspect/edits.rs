@@ -88,8 +88,7 @@ pub fn replacement(
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
     // Keep the data for the rename check (`accepted`), because an edited state can
     // still contain a renamed field.
-    let (timers, accepted) =
-        old.map(|it| (it.timers, it.accepted)).unwrap_or_default();
+    let (timers, accepted) = old.map(|it| (it.timers, it.accepted)).unwrap_or_default();
     let record = StoredActor { accepted, ..StoredActor::new(format, state, timers) };
     Ok(State::default().with(Some(record.to_json()), random))
 }

@@ -290,4 +290,3 @@ fn watcher_gets_the_changes_of_a_node_that_starts_and_stops_before_it_is_known()
     assert!(effects.contains(&Effect::Deliver(actor("a/b"), event)));
     assert_eq!(pass(effects, newcomer), [Effect::Closed]);
 }
-

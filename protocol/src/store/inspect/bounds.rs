@@ -7,10 +7,6 @@ use crate::store::flows::steps::STEPS_MAX;
 /// MiB.
 pub const LIST_MAX: usize = 1_000;
 
-/// The maximum number of jobs that one listing request scans if no index matches its filter. This
-/// takes some tens of milliseconds, during which a lease operation may have to wait.
-pub const LIST_SCAN_MAX: u64 = 20_000;
-
 /// The maximum number of index entries that one scan request reads, which takes about 10 ms.
 pub const SCAN_ROWS_MAX: u64 = 2_000;
 

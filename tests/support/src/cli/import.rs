@@ -77,5 +77,5 @@ pub fn import_dependencies(db: &[&str]) {
 
     let (stdout, stderr, _) = import(&[job(1, &[2]), job(2, &[1]), job(3, &[3]), job(4, &[5])]);
     assert_eq!((&*stdout, stderr.lines().count()), ("stored: 0, skipped: 4\n", 4), "{stderr}");
-    assert_eq!(ids(temp, &[&["--state", "cancelled"], db].concat()), [""; 0]);
+    assert_eq!(ids(temp, &[&["--status", "cancelled"], db].concat()), [""; 0]);
 }

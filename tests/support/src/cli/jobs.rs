@@ -125,7 +125,7 @@ pub fn manage_jobs(db: &[&str]) {
     (scheduled["status"], queued["status"]) = ("scheduled".into(), "due".into());
     assert_eq!(listed, [scheduled, queued]);
     assert_eq!(ids(&["--key", "k"]), [ID]);
-    assert_eq!(ids(&["--state", "queued,running"]), [ID]);
+    assert_eq!(ids(&["--status", "due,running"]), [ID]);
     assert_eq!(ids(&["--handler", "report"]), [OTHER]);
     assert_eq!(ids(&["--tenant", "acme", "--since", "1h"]), [ID]);
     assert_eq!(ids(&["--older-than", "1h"]), [""; 0]);
@@ -162,7 +162,7 @@ pub fn manage_jobs(db: &[&str]) {
     let why = "only dead or cancelled jobs can be retried";
     assert_eq!(stderr, format!("{ID} is queued: {why}\n{unknown} was not found\n"));
     assert_eq!(run_ok(&["prune", "--older-than", "1h"]), "removed: 0\n");
-    assert_eq!(run_ok(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
+    assert_eq!(run_ok(&["prune", "--older-than", "0s", "--status", "dead"]), "removed: 0\n");
     assert_eq!(run_ok(&["prune", "--older-than", "0s"]), "removed: 1\n");
     assert_eq!(ids(&[]), [ID]);
     retry_a_chain(temp.path(), db);
@@ -228,7 +228,7 @@ pub fn enqueue_wakes_a_node(db: &[&str]) {
         // Wait out the short period of fast polling that follows each announcement.
         std::thread::sleep(std::time::Duration::from_millis(300));
         run_ok(temp, &[&["enqueue", "work"], db].concat());
-        let succeeded = || ids(temp, &[db, &["--state", "succeeded"]].concat()).len();
+        let succeeded = || ids(temp, &[db, &["--status", "succeeded"]].concat()).len();
         crate::wait::until("the job has run", || succeeded() == jobs);
     }
 }

@@ -32,7 +32,7 @@ pub fn list_and_drain(db: &str) {
     assert_eq!(node.wait().code(), Some(0));
     dir.assert_prints(0, "cat log", "an operator has requested a drain of this node");
     dir.assert_prints(0, "cat log", "left the mesh: all running jobs finished");
-    dir.assert_prints(0, &line("jobs --state succeeded"), "held");
+    dir.assert_prints(0, &line("jobs --status succeeded"), "held");
     assert_eq!(dir.run(0, &line("nodes")), "no node is running\n");
 
     // Kill the only node. Its lease stays in the store, because there is no peer to reap it.

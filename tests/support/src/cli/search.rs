@@ -26,7 +26,7 @@ pub fn search_and_run_now(db: &str) {
     until(2, "dead");
 
     assert_eq!(listed("--queue mail"), [1]);
-    assert_eq!(listed("--arguments bOB --state dead"), [2]);
+    assert_eq!(listed("--arguments bOB --status dead"), [2]);
     assert_eq!(listed("--error ada"), [1]);
     assert_eq!(listed("--status scheduled"), [3, 4]);
     assert_eq!(run("dead --arguments nobody"), "no dead jobs\n");
@@ -43,7 +43,7 @@ pub fn search_and_run_now(db: &str) {
     until(4, "succeeded");
 
     run(&format!("enqueue bad --id {} --backoff 1h --backoff-max 1h", id(5)));
-    dir.until(&format!("{} | grep {}", command("jobs --json --state failed"), id(5)));
+    dir.until(&format!("{} | grep {}", command("jobs --json --status retrying"), id(5)));
     dir.assert_prints(1, &command(&format!("retry {}", id(5))), "unless you run it now");
     assert_eq!(dir.run(0, &now(5)), "queued: 1\n");
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meshwork_actors::admin::Admin;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::handlers::HandlerSet;
@@ -18,6 +19,17 @@ use super::subject::START_MS;
 /// Sends a request and waits for the reply.
 pub async fn ask<R: StoreRequest>(store: &StoreHandle, request: R) -> StoreResult<R::Response> {
     store.call(request).await
+}
+
+/// Returns the summaries of all jobs that match the query that `set` fills in.
+pub async fn summaries(store: &StoreHandle, set: impl FnOnce(&mut JobQuery)) -> Vec<JobSummary> {
+    let mut query = JobQuery::default();
+    set(&mut query);
+    let (mut pages, mut jobs) = (Admin::new(store, None).pages(query), Vec::new());
+    while let Some(page) = pages.next(100).await.unwrap() {
+        jobs.extend(page.into_iter().map(|hit| hit.summary));
+    }
+    jobs
 }
 
 pub fn node(name: &str) -> NodeId {

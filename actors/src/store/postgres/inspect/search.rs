@@ -5,17 +5,17 @@
 //! |---|---|
 //! | `$1` to `$3` | the limits on entries, bytes and jobs |
 //! | `$4` to `$8` | the cursor: lane, rank, tenant, due time and seq |
-//! | `$9`, `$10` | the states and the statuses, as bits |
-//! | `$11` to `$15` | handler, queue, tenant, key and node |
-//! | `$16`, `$17` | the period in which the jobs were accepted |
-//! | `$18`, `$19` | patterns for the error and the arguments |
-//! | `$20`, `$21` | the highest sequence number to match, and whether to return previews |
-//! | `$22` | a pattern for the part of an error that may be searched |
-//! | `$23` | a cutoff time; jobs with a later step are excluded |
-//! | `$24`, `$25` | whether only halted flows match, and the flow version |
-//! | `$26` to `$28` | the unique key, and the key and value of metadata |
-//! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
-//! | `$31` to `$35` | the interval of a `During`, and its three flags |
+//! | `$9` | the statuses, as bits |
+//! | `$10` to `$14` | handler, queue, tenant, key and node |
+//! | `$15`, `$16` | the period in which the jobs were accepted |
+//! | `$17`, `$18` | patterns for the error and the arguments |
+//! | `$19`, `$20` | the highest sequence number to match, and whether to return previews |
+//! | `$21` | a pattern for the part of an error that may be searched |
+//! | `$22` | a cutoff time; jobs with a later step are excluded |
+//! | `$23`, `$24` | whether only halted flows match, and the flow version |
+//! | `$25` to `$27` | the unique key, and the key and value of metadata |
+//! | `$28`, `$29` | the reasons, one per line, and the source of a `WaitFilter` |
+//! | `$30` to `$34` | the interval of a `During`, and its three flags |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
@@ -23,9 +23,7 @@ use meshwork_protocol::job::encoding::Suspension;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, Needle, Scanned, SearchIndex, before_quotes_pattern, preview,
 };
-use meshwork_protocol::store::{
-    Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
-};
+use meshwork_protocol::store::{Describe, FoundJob, JobStatus, ReadHorizon, Readiness, Scan};
 use tokio_postgres::Row;
 
 use super::jobs::{SUMMARY, summary, summary_columns};
@@ -84,42 +82,41 @@ macro_rules! scan {
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
                         s.has_steps, s.run, s.fresh_run, s.version, s.unique_key,
-                        CASE WHEN $27 IS NOT NULL THEN j.metadata END AS metadata,
-                        CASE WHEN $21 OR $19 IS NOT NULL THEN j.arguments END AS arguments,
+                        CASE WHEN $26 IS NOT NULL THEN j.metadata END AS metadata,
+                        CASE WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
-                            + CASE WHEN $27 IS NULL THEN 0 ELSE coalesce(octet_length(j.metadata), 0) END
-                            + CASE WHEN $19 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
+                            + CASE WHEN $26 IS NULL THEN 0 ELSE coalesce(octet_length(j.metadata), 0) END
+                            + CASE WHEN $18 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
                     FROM ", $tables, " LIMIT $1
                 ) e WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
             ),
             page AS (
                 SELECT * FROM (
-                    SELECT s.*, s.id IS NULL OR s.nth = $1 OR s.bytes >= $2 AS is_last, CASE WHEN s.accepted <= $20
-                        AND $9 >> (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer) & 1 = 1
-                        AND $10 >> ", status!(), " & 1 = 1
-                        AND ($11 IS NULL OR s.handler = $11) AND ($12 IS NULL OR coalesce(s.queue, 'default') = $12)
-                        AND ($13 IS NULL OR s.tenant = $13) AND ($14 IS NULL OR s.key = $14)
-                        AND s.enqueued_ms >= $16 AND s.enqueued_ms < $17
-                        AND ($15 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $15) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
-                        AND ($18 IS NULL OR s.state <> {SCHEDULED} AND lower(coalesce(substring(s.error, $22), s.error) COLLATE \"C\") ~ $18)
-                        AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
-                        AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23
+                    SELECT s.*, s.id IS NULL OR s.nth = $1 OR s.bytes >= $2 AS is_last, CASE WHEN s.accepted <= $19
+                        AND $9 >> ", status!(), " & 1 = 1
+                        AND ($10 IS NULL OR s.handler = $10) AND ($11 IS NULL OR coalesce(s.queue, 'default') = $11)
+                        AND ($12 IS NULL OR s.tenant = $12) AND ($13 IS NULL OR s.key = $13)
+                        AND s.enqueued_ms >= $15 AND s.enqueued_ms < $16
+                        AND ($14 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $14) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
+                        AND ($17 IS NULL OR s.state <> {SCHEDULED} AND lower(coalesce(substring(s.error, $21), s.error) COLLATE \"C\") ~ $17)
+                        AND ($18 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $18)
+                        AND ($22 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $22
                             AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
-                        AND (NOT $24 OR {IS_HALTED(s, (SELECT steady_ms FROM c))})
-                        AND ($25 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $25 AND (s.run > coalesce(s.fresh_run, 1)
+                        AND (NOT $23 OR {IS_HALTED(s, (SELECT steady_ms FROM c))})
+                        AND ($24 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $24 AND (s.run > coalesce(s.fresh_run, 1)
                             OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
-                        AND ($26 IS NULL OR s.unique_key = $26) AND ($27 IS NULL OR s.metadata::json ->> $27 = $28)
-                        AND ($29 IS NULL OR {IS_SUSPENDED(s, $29)})
-                        AND ($30 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
-                            AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $30) > 0 OFFSET 0))
-                        AND ($31 IS NULL OR $33 AND s.state = {SUCCEEDED} AND s.finished_ms >= $31 AND s.finished_ms < $32
-                            OR $34 AND EXISTS (SELECT FROM meshwork.attempt_errors e WHERE e.job = s.id AND e.at_ms >= $31 AND e.at_ms < $32 OFFSET 0)
-                            OR $35 AND s.enqueued_ms < $32 AND coalesce(s.finished_ms >= $31, ", status!(), " <> 1))
+                        AND ($25 IS NULL OR s.unique_key = $25) AND ($26 IS NULL OR s.metadata::json ->> $26 = $27)
+                        AND ($28 IS NULL OR {IS_SUSPENDED(s, $28)})
+                        AND ($29 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
+                            AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $29) > 0 OFFSET 0))
+                        AND ($30 IS NULL OR $32 AND s.state = {SUCCEEDED} AND s.finished_ms >= $30 AND s.finished_ms < $31
+                            OR $33 AND EXISTS (SELECT FROM meshwork.attempt_errors e WHERE e.job = s.id AND e.at_ms >= $30 AND e.at_ms < $31 OFFSET 0)
+                            OR $34 AND s.enqueued_ms < $31 AND coalesce(s.finished_ms >= $30, ", status!(), " <> 1))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3
             )
-            SELECT s.is_match, s.is_last, s.place, s.lane, s.rank, s.due_ms, ", hit_columns!("$21"), "
+            SELECT s.is_match, s.is_last, s.place, s.lane, s.rank, s.due_ms, ", hit_columns!("$20"), "
             FROM page s CROSS JOIN LATERAL (SELECT s.*) j LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN c
             ORDER BY s.nth"
         )
@@ -146,7 +143,7 @@ macro_rules! by_lane {
                 SELECT h.*, count(*) OVER (ROWS UNBOUNDED PRECEDING) AS nth FROM (
                     SELECT 2147483646 AS seq, 0 AS lane WHERE $4 >= 2147483646 UNION ALL (
                         SELECT h.seq, h.seq FROM meshwork.handlers h
-                        WHERE h.seq <= $4 AND ($11 IS NULL OR h.name = $11) AND ($12 IS NULL OR h.queue IN ($12, '', ' '))
+                        WHERE h.seq <= $4 AND ($10 IS NULL OR h.name = $10) AND ($11 IS NULL OR h.queue IN ($11, '', ' '))
                         ORDER BY h.seq DESC LIMIT 64
                     ) LIMIT 64
                 ) h
@@ -161,7 +158,7 @@ const ACCEPTED: &str = scan!(
     "j.seq",
     "0",
     "0",
-    "(SELECT * FROM meshwork.jobs WHERE seq < $8 AND seq <= $20 ORDER BY seq DESC LIMIT $1) j
+    "(SELECT * FROM meshwork.jobs WHERE seq < $8 AND seq <= $19 ORDER BY seq DESC LIMIT $1) j
      CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
 );
 const SET_ASIDE: &str = scan!(
@@ -188,7 +185,7 @@ const HELD: &str = scan!(
         "(SELECT * FROM meshwork.job_states WHERE state = {CLAIMED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
     )
 );
-/// Reads only the index ranges of due jobs (bit 0 of `$10`) or of scheduled jobs (bit 1). A parked
+/// Reads only the index ranges of due jobs (bit 0 of `$9`) or of scheduled jobs (bit 1). A parked
 /// job always counts as due. A job that waits for other jobs never counts as due.
 const LATER: &str = scan!(
     "s.seq",
@@ -197,8 +194,8 @@ const LATER: &str = scan!(
     by_lane!(
         "
         SELECT s.* FROM (
-            SELECT k.due_by, CASE WHEN $10 & 1 = 1 THEN -1 ELSE k.now_ms END AS after_ms,
-                CASE WHEN $10 & 2 = 2 THEN 9223372036854775807 ELSE k.now_ms END AS until_ms
+            SELECT k.due_by, CASE WHEN $9 & 1 = 1 THEN -1 ELSE k.now_ms END AS after_ms,
+                CASE WHEN $9 & 2 = 2 THEN 9223372036854775807 ELSE k.now_ms END AS until_ms
             FROM (VALUES
                 ({PARKED}, 9223372036854775807), (7, -1), (6, -1), (5, -1), (4, -1), (3, -1), (2, -1),
                 ({MONOTONIC_CLOCK}, (SELECT steady_ms FROM c)), ({WALL_CLOCK}, (SELECT unix_ms FROM c))
@@ -253,7 +250,7 @@ const KEYED: &str = scan!(
             SELECT s.* FROM pairs p CROSS JOIN LATERAL (
                 SELECT * FROM meshwork.job_states WHERE id = coalesce((
                     SELECT k.id FROM meshwork.job_states k
-                    WHERE k.unique_of = p.unique_of AND k.tenant = p.tenant AND k.unique_key = $26 AND k.state IN ({UNFINISHED})
+                    WHERE k.unique_of = p.unique_of AND k.tenant = p.tenant AND k.unique_key = $25 AND k.state IN ({UNFINISHED})
                 ), p.id) OFFSET 0
             ) s WHERE p.id IS NOT NULL LIMIT $1
         ) s"
@@ -342,7 +339,6 @@ fn query(scan: &Scan) -> Query<'static> {
         from.tenant.clone(),
         from.due_ms,
         seq,
-        bits(JobState::ALL.map(|state| scan.has_state(state))),
         bits(JobStatus::ALL.map(|status| scan.has_status(status))),
         query.handler.as_ref().map(HandlerName::to_string),
         query.queue.as_ref().map(QueueName::to_string),
@@ -415,16 +411,6 @@ impl Read for Scan {
             }
         }
         Ok(scanned)
-    }
-}
-
-impl Read for ListJobs {
-    fn query(&self) -> Query<'_> {
-        query(&self.into())
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<JobPage, RowError> {
-        Scan::from(self).response(rows).map(JobPage::from)
     }
 }
 

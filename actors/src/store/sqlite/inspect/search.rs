@@ -15,9 +15,7 @@ use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, JobLifecycle, ScanBody, ScanHead, Scanner, SearchIndex,
     flow_version, preview,
 };
-use meshwork_protocol::store::{
-    Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
-};
+use meshwork_protocol::store::{Describe, FoundJob, JobStatus, ReadHorizon, Readiness, Scan};
 use rusqlite::{OptionalExtension, Params, Row};
 
 use super::jobs::summary;
@@ -412,18 +410,6 @@ impl Operation for Scan {
         };
         let is_at_end = reader.source()?;
         Ok(Ok(reader.scanner.finish(is_at_end)))
-    }
-}
-
-impl Operation for ListJobs {
-    const PRECEDENCE: Precedence = Precedence::Read;
-
-    fn follows_inbox(&self) -> bool {
-        true
-    }
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        Ok(Scan::from(self).execute(tx)?.map(JobPage::from))
     }
 }
 

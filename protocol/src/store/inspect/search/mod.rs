@@ -8,7 +8,6 @@ mod cursor;
 mod during;
 mod found;
 mod groups;
-pub mod list;
 mod query;
 mod quotes;
 mod scan;

@@ -1,11 +1,9 @@
 //! The conditions of a search.
 
 use super::during::During;
-use super::list::JobFilter;
 use super::quotes::before_quotes;
 use super::waiting::WaitFilter;
 use crate::id::{HandlerName, NodeId, QueueName, Tenant};
-use crate::job::JobState;
 use crate::store::inspect::status::JobStatus;
 
 /// Selects the jobs of a search. A job must match every field that is set, so the default query
@@ -64,12 +62,14 @@ pub struct JobQuery {
     pub unique: Option<String>,
     /// Matches jobs whose metadata has this key with exactly this value.
     pub metadata: Option<(String, String)>,
+    /// Lists the jobs newest first, and misses none whose status changes during the search. This
+    /// reads every job, so it is slow in a large store. Otherwise, a search by status reads only
+    /// the jobs with that status, and lists waiting jobs by handler and queue. Bulk actions ignore
+    /// this field.
+    pub newest_first: bool,
     /// Matches the jobs that were counted in one time interval of a chart.
     #[doc(hidden)]
     pub during: Option<During>,
-    /// Matches jobs in any of these stored states, and lists them newest first.
-    #[doc(hidden)]
-    pub states: Vec<JobState>,
     /// Whether matching and grouping ignore the part of an error that may quote the job's data.
     #[doc(hidden)]
     pub ignores_quotes: bool,
@@ -98,20 +98,4 @@ impl JobQuery {
 /// fixes the version, and a rewind keeps it even if no step remains.
 pub fn flow_version(stored: u32, has_steps: bool, is_rewound: bool) -> Option<u32> {
     (has_steps || is_rewound).then_some(stored)
-}
-
-impl From<JobFilter> for JobQuery {
-    fn from(filter: JobFilter) -> Self {
-        let JobFilter { states, handler, tenant, key, accepted_from_ms, accepted_before_ms } =
-            filter;
-        Self {
-            states,
-            handler,
-            tenant,
-            key,
-            accepted_from_ms,
-            accepted_before_ms,
-            ..Self::default()
-        }
-    }
 }

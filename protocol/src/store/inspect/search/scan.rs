@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::cursor::{Horizon, IndexPosition, SearchIndex};
 use super::during::{During, JobLifecycle};
 use super::found::Hit;
-use super::list::{JobPage, ListJobs, ListPlace};
 use super::query::JobQuery;
 use super::text::Needle;
 use super::waiting::WaitFilter;
@@ -14,7 +13,6 @@ use crate::job::JobState;
 use crate::job::encoding::Halted;
 use crate::job::metadata::Metadata;
 use crate::store::clock::StoreTime;
-use crate::store::inspect::bounds::{LIST_MAX, LIST_SCAN_MAX};
 use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::request::Request;
 
@@ -77,29 +75,22 @@ impl SearchIndex {
 
     /// Returns the indexes to read so that each job of `query` is found exactly once.
     pub(super) fn of(query: &JobQuery) -> Vec<Self> {
-        let is_within = |states: &[JobState]| query.states.iter().all(|it| states.contains(it));
         let is_needed = |source: &Self| {
             JobStatus::ALL.into_iter().any(|it| query.has_status(it) && source.has(it))
         };
-        if query.halted {
+        if query.newest_first {
+            vec![Self::Accepted]
+        } else if query.halted {
             vec![Self::SetAside]
-        } else if query.unique.is_some() && query.states.is_empty() && is_needed(&Self::Keyed) {
+        } else if query.unique.is_some() && is_needed(&Self::Keyed) {
             [Self::Keyed, Self::Finished].into_iter().filter(is_needed).collect()
         } else if query.waits_for.is_some() {
             vec![Self::Later]
-        } else if query.states.is_empty() && !query.has_status(JobStatus::Succeeded) {
-            [Self::SetAside, Self::Later, Self::Queued, Self::Held]
-                .into_iter()
-                .filter(is_needed)
-                .collect()
-        } else if query.states.is_empty() {
+        } else if query.has_status(JobStatus::Succeeded) {
             vec![Self::Accepted]
-        } else if is_within(&[JobState::Failed, JobState::Dead, JobState::Cancelled]) {
-            vec![Self::SetAside]
-        } else if is_within(&[JobState::Claimed, JobState::Running]) {
-            vec![Self::Held]
         } else {
-            vec![Self::Accepted]
+            let by_status = [Self::SetAside, Self::Later, Self::Queued, Self::Held];
+            by_status.into_iter().filter(is_needed).collect()
         }
     }
 }
@@ -107,42 +98,9 @@ impl SearchIndex {
 impl Scan {
     /// Returns `true` if the scan may return jobs with `status`.
     pub fn has_status(&self, status: JobStatus) -> bool {
-        let is_only_source = !self.query.states.is_empty();
         self.query.has_status(status)
-            && (is_only_source || self.from.source.has(status))
+            && self.from.source.has(status)
             && (self.query.waits_for.is_none() || status == JobStatus::Scheduled)
-    }
-
-    /// Returns `true` if the scan may return jobs in `state`.
-    pub fn has_state(&self, state: JobState) -> bool {
-        self.query.states.is_empty() || self.query.states.contains(&state)
-    }
-}
-
-impl From<&ListJobs> for Scan {
-    fn from(list: &ListJobs) -> Self {
-        let query = JobQuery::from(list.filter.clone());
-        let source = SearchIndex::of(&query)[0];
-        let seq = list.before.map_or(i64::MAX, |ListPlace(seq)| i64::try_from(seq).unwrap_or(-1));
-        Self {
-            query: query.into(),
-            from: IndexPosition { seq, ..IndexPosition::start(source) },
-            horizon: Horizon::NONE,
-            is_oldest_first: false,
-            steps_until_ms: None,
-            has_previews: false,
-            max: list.max.clamp(1, LIST_MAX),
-            rows: if source == SearchIndex::Accepted { LIST_SCAN_MAX } else { u64::MAX },
-            bytes: u64::MAX,
-            time: Duration::MAX,
-        }
-    }
-}
-
-impl From<Scanned> for JobPage {
-    fn from(Scanned { hits, next }: Scanned) -> Self {
-        let jobs = hits.into_iter().map(|(_, hit)| hit.summary).collect();
-        Self { jobs, next: next.map(|position| ListPlace(position.seq.unsigned_abs())) }
     }
 }
 
@@ -248,7 +206,6 @@ impl<'a> Scanner<'a> {
             job.error.filter(|_| job.state != JobState::Scheduled).map(|it| query.visible(it));
         self.bytes += job.error.map_or(0, str::len) as u64;
         job.seq <= scan.horizon.seq
-            && scan.has_state(job.state)
             && (!query.halted || Halted::matches(job.state, job.due_in))
             && scan.has_status(JobStatus::of(job.state, job.readiness))
             && self.wait.as_ref().is_none_or(|it| it.matches_reason(job.state, job.error))

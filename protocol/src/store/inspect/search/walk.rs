@@ -70,7 +70,8 @@ impl Walk {
         let applies = |it: &JobStatus| query.has_status(*it) && (resumes || action.applies_to(*it));
         let statuses: Vec<JobStatus> = JobStatus::ALL.into_iter().filter(applies).collect();
         let has_jobs = !statuses.is_empty();
-        let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));
+        let walk =
+            Self::new(JobQuery { statuses, newest_first: false, ..query.clone() }, Some(cursor));
         Self {
             action: Some(action),
             position: walk.position.filter(|_| has_jobs),

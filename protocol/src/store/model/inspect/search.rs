@@ -8,7 +8,6 @@ use crate::job::encoding::Suspension;
 use crate::sorted::{OrderBy, SortedSet};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::inspect::search::list::{JobPage, ListJobs};
 use crate::store::inspect::search::{
     Describe, FoundJob, Hit, Horizon, IndexPosition, JobLifecycle, ReadHorizon, Scan, ScanBody,
     ScanHead, Scanned, Scanner, SearchIndex, flow_version, preview,
@@ -125,13 +124,6 @@ impl Apply<Scan> for JobTable {
             }
         }
         Ok(scanner.finish(true))
-    }
-}
-
-impl Apply<ListJobs> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ListJobs) -> StoreResult<JobPage> {
-        // Do not limit the rows, because every scan visits the whole table anyway.
-        self.apply(now, &Scan { rows: u64::MAX, ..Scan::from(m) }).map(JobPage::from)
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn direct_actor_calls_are_recorded_as_succeeded_jobs(t: Subject
         [run.started_ms, run.duration_ms, run.ended_ms],
         [START_MS - 7, 7, START_MS].map(Some)
     );
-    assert_eq!(list(&t, JobFilter::default()).await, [2, 7].map(id));
+    assert_eq!(list(&t, |_| {}).await, [2, 7].map(id));
     assert_eq!(insert(&t.store, &b, vec![unclaimed(call, "b")]).await, [Inserted::Duplicate]);
     let idle = OpenedTurn { is_complete: true, ..OpenedTurn::default() };
     assert_eq!(open(&t.store, &b, claiming("k")).await, idle, "no state was created");
@@ -128,7 +128,7 @@ pub(super) async fn closing_a_turn_is_atomic_and_idempotent(t: Subject) {
         assert_eq!(close(&t.store, &a, turn.clone()).await, MORE);
         let results = ["2", "3", "8"].map(|it| Some(Recorded::Succeeded(it.into())));
         assert_eq!(recorded(&t, [2, 3, 8]).await, results);
-        assert_eq!(list(&t, JobFilter::default()).await, [11, 10, 9, 8, 7, 5, 4, 3, 2, 1].map(id));
+        assert_eq!(list(&t, |_| {}).await, [11, 10, 9, 8, 7, 5, 4, 3, 2, 1].map(id));
         assert_eq!(pending(&t).await, ["signal a 1"]);
         assert_eq!(state(&t.store, 11).await, JobState::Queued);
         assert_eq!(next(&t, &a, "k").await, "started 5, token 1, attempt 1");

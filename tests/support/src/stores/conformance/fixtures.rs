@@ -68,10 +68,9 @@ pub(super) async fn recorded<const N: usize>(t: &Subject, jobs: [u64; N]) -> [Op
     rows.try_into().unwrap()
 }
 
-pub(super) async fn list(t: &Subject, filter: JobFilter) -> Vec<JobId> {
-    let page = ask(&t.store, ListJobs { filter, before: None, max: 100 }).await.unwrap();
-    assert_eq!(page.next, None);
-    page.jobs.into_iter().map(|job| job.id).collect()
+/// Returns the ids of all jobs that match the query that `set` fills in.
+pub(super) async fn list(t: &Subject, set: impl FnOnce(&mut JobQuery)) -> Vec<JobId> {
+    summaries(&t.store, set).await.into_iter().map(|job| job.id).collect()
 }
 
 pub(super) const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

@@ -121,9 +121,7 @@ pub(super) async fn handler_operations_cover_jobs_in_every_queue(t: Subject) {
     let limited = ClaimFilter { handlers: [handler("digest")].into(), ..ClaimFilter::default() };
     let due = ClaimDue { owner: a.clone(), max: 9, start: 0, except: limited.into() };
     assert_eq!(ask(&t.store, due).await, Ok(vec![]));
-    let filter = JobFilter { handler: Some(handler("digest")), ..JobFilter::default() };
-    let listed = ask(&t.store, ListJobs { filter, before: None, max: 9 }).await.unwrap();
-    assert_eq!(listed.jobs.len(), 1);
+    assert_eq!(list(&t, |it| it.handler = Some(handler("digest"))).await.len(), 1);
     // A node that registers later also runs the handler's jobs in that queue.
     let [b] = register(&t.store, ["b"]).await;
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 1, 1)]);

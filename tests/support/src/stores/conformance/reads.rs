@@ -75,14 +75,15 @@ pub(super) async fn closing_the_store_answers_earlier_requests_and_rejects_later
 }
 
 pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
-    let all = ListJobs { max: 2, ..ListJobs::default() };
-    assert_eq!(ask(&t.store, all.clone()).await, Ok(JobPage::default()));
+    let page =
+        async |cursor, max| t.admin().search(&JobQuery::default(), cursor, max).await.unwrap();
+    assert_eq!(page(None, 2).await, SearchPage::default());
     let [a] = register(&t.store, ["a"]).await;
     let jobs = [3, 1, 4, 5, 2].map(|n| unclaimed(spec(n), "a"));
     insert(&t.store, &a, jobs.to_vec()).await;
     let (mut before, mut pages) = (None, Vec::new());
     loop {
-        let page = ask(&t.store, ListJobs { before, ..all.clone() }).await.unwrap();
+        let page = page(before, 2).await;
         pages.push(page.jobs.iter().map(|job| job.id).collect::<Vec<_>>());
         // A job inserted between two pages does not appear on later pages.
         insert(&t.store, &a, vec![unclaimed(spec(10 + pages.len() as u64), "a")]).await;
@@ -92,7 +93,7 @@ pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
         }
     }
     assert_eq!(pages, [vec![id(2), id(5)], vec![id(4), id(1)], vec![id(3)]]);
-    let none = ask(&t.store, ListJobs { max: 0, ..all }).await.unwrap();
+    let none = page(None, 0).await;
     assert_eq!(none.jobs.len(), 1, "a page has room for one");
 }
 
@@ -122,37 +123,40 @@ pub(super) async fn listing_applies_its_filter(t: Subject) {
     .await;
     ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
 
-    let states = |states: &[JobState]| JobFilter { states: states.to_vec(), ..Default::default() };
-    assert_eq!(list(&t, states(&[JobState::Queued])).await, [4, 3, 1].map(id));
-    assert_eq!(list(&t, states(&[JobState::Claimed])).await, [id(5)]);
-    assert_eq!(list(&t, states(&[JobState::Running, JobState::Claimed])).await, [6, 5].map(id));
-    assert_eq!(list(&t, states(&[JobState::Dead])).await, [id(8)]);
-    assert_eq!(list(&t, states(&[JobState::Cancelled, JobState::Dead])).await, [8, 2].map(id));
-    assert_eq!(list(&t, states(&[JobState::Dead, JobState::Scheduled])).await, [8, 7].map(id));
-    assert_eq!(list(&t, states(&[JobState::Succeeded])).await, []);
+    use JobStatus::{Cancelled, Dead, Running, Scheduled, Succeeded};
+    let with = async |statuses: &[JobStatus]| list(&t, |it| it.statuses = statuses.to_vec()).await;
+    let waiting = list(&t, |it| {
+        (it.statuses, it.newest_first) = (vec![JobStatus::Due, Scheduled], true);
+    });
+    assert_eq!(waiting.await, [7, 5, 4, 3, 1].map(id));
+    assert_eq!(with(&[Running]).await, [id(6)]);
+    assert_eq!(with(&[Dead]).await, [id(8)]);
+    assert_eq!(with(&[Cancelled, Dead]).await, [8, 2].map(id));
+    assert_eq!(with(&[Dead, Scheduled]).await, [8, 7].map(id));
+    assert_eq!(with(&[Succeeded]).await, []);
 
-    let archive = JobFilter { handler: Some(handler("archive")), ..Default::default() };
-    assert_eq!(list(&t, archive.clone()).await, [4, 3, 2].map(id));
-    let of_x = JobFilter { tenant: Some("x".parse().unwrap()), ..archive.clone() };
-    assert_eq!(list(&t, of_x.clone()).await, [4, 2].map(id));
-    let dead_of_x = JobFilter { states: vec![JobState::Cancelled], ..of_x };
-    assert_eq!(list(&t, dead_of_x).await, [id(2)]);
-    let unknown = JobFilter { handler: Some(handler("nobody")), ..Default::default() };
-    assert_eq!(list(&t, unknown).await, []);
-    let between = JobFilter {
-        accepted_from_ms: Some(START_MS + 2),
-        accepted_before_ms: Some(START_MS + 4),
-        ..JobFilter::default()
+    let archived = async |set: fn(&mut JobQuery)| {
+        let of_archive = |it: &mut JobQuery| {
+            it.handler = Some(handler("archive"));
+            set(it);
+        };
+        list(&t, of_archive).await
     };
-    assert_eq!(list(&t, between).await, [3, 2].map(id));
-    let ever = JobFilter { accepted_before_ms: Some(u64::MAX), ..archive };
-    assert_eq!(list(&t, ever).await, [4, 3, 2].map(id));
+    assert_eq!(archived(|_| {}).await, [4, 3, 2].map(id));
+    assert_eq!(archived(|it| it.tenant = "x".parse().ok()).await, [4, 2].map(id));
+    let cancelled = archived(|it| (it.tenant, it.statuses) = ("x".parse().ok(), vec![Cancelled]));
+    assert_eq!(cancelled.await, [id(2)]);
+    assert_eq!(list(&t, |it| it.handler = Some(handler("nobody"))).await, []);
+    let between = list(&t, |it| {
+        (it.accepted_from_ms, it.accepted_before_ms) = (Some(START_MS + 2), Some(START_MS + 4));
+    });
+    assert_eq!(between.await, [3, 2].map(id));
+    assert_eq!(archived(|it| it.accepted_before_ms = Some(u64::MAX)).await, [4, 3, 2].map(id));
 
     let keyed =
         |n, key: &str| unclaimed(JobSpec { key: Some(key.into()), priority: -3, ..spec(n) }, "a");
     insert(&t.store, &a, vec![keyed(9, "ada"), keyed(10, "adam")]).await;
-    let filter = JobFilter { key: Some("ada".into()), ..JobFilter::default() };
-    let jobs = ask(&t.store, ListJobs { filter, before: None, max: 9 }).await.unwrap().jobs;
+    let jobs = summaries(&t.store, |it| it.key = Some("ada".into())).await;
     let told: Vec<_> = jobs.iter().map(|job| (job.id, job.key.as_deref(), job.priority)).collect();
     assert_eq!(told, [(id(9), Some("ada"), -3)]);
 }
@@ -171,7 +175,7 @@ pub(super) async fn job_summary_reports_the_state_and_timestamps_of_the_job(t: S
     )
     .await;
     t.clock.advance(Duration::from_millis(10));
-    let jobs = ask(&t.store, ListJobs { max: 9, ..ListJobs::default() }).await.unwrap().jobs;
+    let jobs = summaries(&t.store, |_| {}).await;
     let of = |n| JobSummary {
         id: id(n),
         handler: handler("digest"),
@@ -301,7 +305,7 @@ pub(super) async fn old_jobs_are_pruned_in_batches_by_completion_time(t: Subject
     let prune = async |state, age_s, max| {
         ask(&t.store, Prune { state, age: Duration::from_secs(age_s), max }).await.unwrap()
     };
-    let left = async || list(&t, JobFilter::default()).await;
+    let left = async || list(&t, |_| {}).await;
     assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0);
     t.clock.shift_wall_clock(3_600_000);
     assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0, "a clock that is set ages nobody");

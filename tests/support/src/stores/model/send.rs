@@ -56,7 +56,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }};
     }
     match step {
-        Step::Search(_) | Step::List(_) if parking == Parking::Own => vec![],
+        Step::Search(_) if parking == Parking::Own => vec![],
         Step::Wait(ms) => {
             model.clock.advance(Duration::from_millis(ms));
             subject.clock.advance(Duration::from_millis(ms));
@@ -179,11 +179,6 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::SetPaused(m) => gives_nothing!(m),
         Step::SetLimit(m) => gives_nothing!(m),
-        Step::List(m) => {
-            // Cursors are specific to each store, so only their presence is compared.
-            pair.compare_by(m, |page| (page.jobs, page.next.is_some())).await.unwrap();
-            vec![]
-        }
         Step::LeaseOf(m) => gives_nothing!(m),
         Step::Unserved(of, by) => {
             let _set = both!(of);

@@ -61,7 +61,6 @@ pub(super) enum Step {
     Search(Vec<JobStatus>),
     SetPaused(SetPaused),
     SetLimit(SetLimit),
-    List(ListJobs),
     LeaseOf(LeaseOf),
     Unserved(HandlersOf, Unserved),
     ClaimAndReport(ClaimDue),

@@ -87,10 +87,6 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
             let state = states.first().copied().unwrap_or(JobState::Succeeded);
             Step::Prune(Prune { state, age: Duration::from_millis(ms), max })
         }),
-        1 => (some_states(), 1_usize..4).prop_map(|(states, max)| {
-            let filter = JobFilter { states, ..JobFilter::default() };
-            Step::List(ListJobs { filter, max, before: None })
-        }),
         1 => select(vec!["a", "c", "d"]).prop_map(|name| Step::LeaseOf(LeaseOf { node: node(name) })),
     ]
 }
