@@ -126,7 +126,7 @@ async fn attempt(
         // A failure to spawn is the machine's fault, not the job's.
         tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#system-limits",
+            runbook = "docs/runbook/nodes.md#system-limits",
             "failed to start a job's command; retrying later, unless the job is at-most-once",
         );
         commands::node_error(SPAWN_BACKOFF, format!("failed to start the command: {error}"))
@@ -212,7 +212,7 @@ async fn supervise(
         match timeout(FORWARD_LIMIT, &mut read).await {
             Ok(done) => has_read = done.map(|()| true)?,
             Err(_) => tracing::warn!(
-                runbook = "docs/RUNBOOK.md#command-output",
+                runbook = "docs/runbook/jobs.md#command-output",
                 "a job's command exited, but one of its child processes keeps its output open; \
                  killing the process group and using the output so far",
             ),

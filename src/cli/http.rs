@@ -62,7 +62,7 @@ impl HttpArgs {
     pub(crate) fn warn_of_single_token(&self) {
         if self.http_token_file.is_some() && self.http_read_token_file.is_none() {
             tracing::warn!(
-                runbook = "docs/RUNBOOK.md#single-token",
+                runbook = "docs/runbook/nodes.md#single-token",
                 "the only HTTP token can run and delete jobs; give Prometheus and other viewers a \
                  read-only token with --http-read-token-file",
             );

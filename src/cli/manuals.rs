@@ -9,7 +9,7 @@ use crate::cli::args::{Cli, CompletionsArgs, ManArgs, RunbookArgs};
 use crate::cli::{output, text};
 
 const RUNBOOK: &str = include_str!("../../docs/RUNBOOK.md");
-/// The pages that hold the entries. `RUNBOOK` only links to them.
+/// The pages that hold the entries.
 const TOPICS: [&str; 3] = [
     include_str!("../../docs/runbook/jobs.md"),
     include_str!("../../docs/runbook/stores.md"),
@@ -29,7 +29,7 @@ pub(crate) fn man(ManArgs { folder }: &ManArgs) -> ExitCode {
 }
 
 pub(crate) fn runbook(args: &RunbookArgs) -> ExitCode {
-    let whole = RUNBOOK.split("\n### ").take(1).chain(entries()).collect::<Vec<_>>().join("\n### ");
+    let whole = [RUNBOOK].into_iter().chain(entries()).collect::<Vec<_>>().join("\n### ");
     let told = match &args.entry {
         Some(link) => entry(link),
         None => Ok(whole.as_str()),
@@ -52,18 +52,4 @@ fn entry(link: &str) -> Result<&'static str, String> {
             entries().map(name_of).collect::<Vec<_>>().join(", ")
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn runbook_index_lists_exactly_the_entries_of_its_topic_pages() {
-        let mut listed: Vec<_> = RUNBOOK.lines().filter_map(|it| it.strip_prefix("### ")).collect();
-        let mut written: Vec<_> = entries().filter_map(|it| it.lines().next()).collect();
-        listed.sort_unstable();
-        written.sort_unstable();
-        assert_eq!(listed, written);
-    }
 }

@@ -176,7 +176,7 @@ fn warn_of_ignored_url(builder: &MeshBuilder) {
     {
         tracing::warn!(
             file,
-            runbook = "docs/RUNBOOK.md#local-store",
+            runbook = "docs/runbook/stores.md#local-store",
             "DATABASE_URL is set, but this node keeps its jobs in a local file; to use that \
              database, set MESHWORK_STORE to its URL",
         );

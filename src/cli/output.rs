@@ -97,11 +97,17 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
             thread,
             at,
             said,
-            runbook = "docs/RUNBOOK.md#panic",
+            runbook = "docs/runbook/jobs.md#panic",
             "a thread panicked\n{trace}",
         );
     } else {
-        tracing::error!(thread, at, said, runbook = "docs/RUNBOOK.md#panic", "a thread panicked");
+        tracing::error!(
+            thread,
+            at,
+            said,
+            runbook = "docs/runbook/jobs.md#panic",
+            "a thread panicked"
+        );
     }
 }
 

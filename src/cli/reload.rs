@@ -63,7 +63,7 @@ impl Reloader {
         let _guard = self.one_at_a_time.lock().await;
         let reloaded = self.apply(mesh).await;
         reloaded.map_err(|error| format!("nothing was reloaded: {error}")).inspect_err(|error| {
-            tracing::error!(runbook = "docs/RUNBOOK.md#reload-failed", "{error}");
+            tracing::error!(runbook = "docs/runbook/nodes.md#reload-failed", "{error}");
         })
     }
 

@@ -61,7 +61,7 @@ async fn feed_watchdog(mesh: &Mesh, interval: Duration) {
             None => notify("WATCHDOG=1\n"),
             Some(check) => tracing::warn!(
                 reason = %check.reason,
-                runbook = "docs/RUNBOOK.md#watchdog",
+                runbook = "docs/runbook/nodes.md#watchdog",
                 "the liveness check failed; systemd restarts the node if this continues",
             ),
         }
@@ -85,7 +85,7 @@ fn notify(assignments: &str) {
     if let Err(error) = send_local_datagram(&name, assignments.as_bytes()) {
         tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#watchdog",
+            runbook = "docs/runbook/nodes.md#watchdog",
             "failed to notify systemd through NOTIFY_SOCKET",
         );
     }

@@ -51,7 +51,7 @@ impl Telemetry {
             if let Some(variable) = variable {
                 tracing::warn!(
                     variable,
-                    runbook = "docs/RUNBOOK.md#traces-not-exported",
+                    runbook = "docs/runbook/nodes.md#traces-not-exported",
                     "an OTLP endpoint is set, but this build cannot export traces; rebuild with --features otel",
                 );
             }
@@ -66,7 +66,7 @@ impl Drop for Telemetry {
         if let Some(Err(error)) = self.provider.take().map(|provider| provider.shutdown()) {
             tracing::warn!(
                 %error,
-                runbook = "docs/RUNBOOK.md#traces-not-exported",
+                runbook = "docs/runbook/nodes.md#traces-not-exported",
                 "failed to export the remaining trace spans at shutdown; they are lost",
             );
         }

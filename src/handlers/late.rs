@@ -37,7 +37,7 @@ impl HandlerRunner for Awaiting {
             if actix_rt::time::timeout(WAIT, provided.wait_for(|it| it.has(id))).await.is_err() {
                 tracing::warn!(
                     data = name,
-                    runbook = "docs/RUNBOOK.md#data-not-provided",
+                    runbook = "docs/runbook/jobs.md#data-not-provided",
                     "a handler needs data that Mesh::provide has not supplied yet; its jobs cannot run until then",
                 );
                 let reason = format!(

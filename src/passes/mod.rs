@@ -326,7 +326,7 @@ async fn watch_deaths(
         tracing::error!(
             actor = death.actor,
             reason = %death.reason,
-            runbook = "docs/RUNBOOK.md#node-stops",
+            runbook = "docs/runbook/nodes.md#node-stops",
             "an actor that handles passes (calls to worker processes) failed and will not be restarted; restart this process's pass workers and clients",
         );
         let ActorDeath { actor, reason } = death;

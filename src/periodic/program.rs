@@ -31,7 +31,7 @@ impl ScheduleEvaluator for NodeProgram {
                 name = definition.name,
                 cron = definition.cron,
                 reason,
-                runbook = "docs/RUNBOOK.md#schedule-step",
+                runbook = "docs/runbook/jobs.md#schedule-step",
                 "a schedule does not tick as its cron expression suggests",
             );
         }
@@ -59,14 +59,14 @@ impl ScheduleEvaluator for NodeProgram {
                 name,
                 %tick,
                 %error,
-                runbook = "docs/RUNBOOK.md#periodic-job-missed",
+                runbook = "docs/runbook/jobs.md#periodic-job-missed",
                 "failed to enqueue a periodic job; this node skips the scheduled run",
             ),
             Err(panic) => tracing::error!(
                 name,
                 %tick,
                 panic,
-                runbook = "docs/RUNBOOK.md#panic",
+                runbook = "docs/runbook/jobs.md#panic",
                 "the function that creates a periodic job panicked; this node skips the scheduled run",
             ),
         }
@@ -78,7 +78,7 @@ pub(super) fn warn_unusable(key: &str, reason: &str) {
     tracing::warn!(
         key,
         reason,
-        runbook = "docs/RUNBOOK.md#schedule-unusable",
+        runbook = "docs/runbook/jobs.md#schedule-unusable",
         "this node cannot evaluate a stored schedule, and leaves it to other nodes",
     );
 }

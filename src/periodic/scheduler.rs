@@ -128,18 +128,18 @@ fn log(warning: Warning) {
             first = %shown(first_ms),
             last = %shown(last_ms),
             %catch_up,
-            runbook = "docs/RUNBOOK.md#periodic-job-missed",
+            runbook = "docs/runbook/jobs.md#periodic-job-missed",
             "a schedule missed ticks, and its catch-up policy skips them",
         ),
         Warning::Rewound { name, last_ms } => tracing::warn!(
             name,
             last = %shown(last_ms),
-            runbook = "docs/RUNBOOK.md#schedule-clock",
+            runbook = "docs/runbook/jobs.md#schedule-clock",
             "the store's clock was set back by hours; the schedule continues from the new time",
         ),
         Warning::Failed(error) => tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-fails",
+            runbook = "docs/runbook/stores.md#store-fails",
             "failed to read or advance schedules; will retry",
         ),
     }

@@ -162,29 +162,31 @@ fn message(literal: &str) -> String {
 
 #[test]
 fn each_warning_links_to_an_entry_of_the_runbook_and_is_in_the_reference() {
-    let runbook = include_str!("../../docs/RUNBOOK.md");
     let is_of_a_node = |path: &str| {
         path.starts_with("actors/src/")
             || path.starts_with("src/") && !path.starts_with("src/demo/")
     };
-    let mut entries = BTreeMap::<String, BTreeSet<String>>::new();
+    let mut entries = BTreeMap::<(String, String), BTreeSet<String>>::new();
     for (path, text) in texts(&["rs"]).into_iter().filter(|(path, _)| is_of_a_node(path)) {
         let text = text.replace("compile_error!(", "");
         for call in text.replace("error!(", "warn!(").split("warn!(").skip(1) {
             let mut literals = call.split('"').skip(1).step_by(2);
             let (link, literal) = (literals.next().unwrap(), literals.next().unwrap_or_default());
-            let anchor = link.strip_prefix("docs/RUNBOOK.md#");
-            let anchor = anchor.filter(|anchor| section(runbook, anchor).is_some());
-            let anchor =
-                anchor.unwrap_or_else(|| panic!("{path}: {link:?} is no entry of the runbook"));
-            entries.entry(anchor.into()).or_default().insert(message(literal));
+            let entry = link.strip_prefix("docs/runbook/").and_then(|it| it.split_once('#'));
+            let entry = entry.filter(|(page, anchor)| {
+                let text = std::fs::read_to_string(workspace().join("docs/runbook").join(page));
+                text.is_ok_and(|text| section(&text, anchor).is_some())
+            });
+            let (page, anchor) =
+                entry.unwrap_or_else(|| panic!("{path}: {link:?} is no entry of the runbook"));
+            entries.entry((anchor.into(), page.into())).or_default().insert(message(literal));
         }
     }
     let warnings: usize = entries.values().map(BTreeSet::len).sum();
     assert!(warnings > 50, "only {warnings} were found");
     let mut list = String::new();
-    for (anchor, messages) in entries {
-        list += &format!("- [{anchor}](../RUNBOOK.md#{anchor})\n");
+    for ((anchor, page), messages) in entries {
+        list += &format!("- [{anchor}](../runbook/{page}#{anchor})\n");
         list.extend(messages.iter().map(|message| format!("  - {message}\n")));
     }
     assert_generated("docs/reference/log-messages.md", "messages", &list);

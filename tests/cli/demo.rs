@@ -155,7 +155,7 @@ fn demo_defaults_to_current_folder() {
     assert!(!stdout.contains('\u{1b}'), "no colors without a terminal");
     // A busy machine can preempt a handler for long enough that its node warns of a blocked thread.
     let stderr = text(&output.stderr);
-    assert!(stderr.lines().all(|line| line.contains("RUNBOOK.md#blocked-thread")), "{stderr}");
+    assert!(stderr.lines().all(|line| line.contains("runbook/jobs.md#blocked-thread")), "{stderr}");
 }
 
 #[test]

@@ -79,7 +79,11 @@ fn completions_and_man_pages_omit_hidden_commands() {
     );
     shell.assert_prints(0, "meshwork man man && cat man/meshwork-node.1", "KIND=COMMAND");
     shell.run(1, "meshwork demo-nod 2>suggested; grep -r 'demo.\\?-node' .");
-    shell.assert_prints(0, "meshwork runbook 'docs/RUNBOOK.md#lease-lost'", "raise `lease_term`");
+    shell.assert_prints(
+        0,
+        "meshwork runbook 'docs/runbook/nodes.md#lease-lost'",
+        "raise `lease_term`",
+    );
 }
 
 #[test]

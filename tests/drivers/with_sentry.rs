@@ -71,8 +71,8 @@ async fn sentry_receives_a_count_of_every_dead_job_and_halted_flow() {
             panic!("{event:?}")
         };
         let (count, error) = match fields["runbook"].as_str().unwrap() {
-            "docs/RUNBOOK.md#dead-job" => (&mut dead, "declined"),
-            "docs/RUNBOOK.md#halted-flow" => (&mut halted, "no carrier"),
+            "docs/runbook/jobs.md#dead-job" => (&mut dead, "declined"),
+            "docs/runbook/jobs.md#halted-flow" => (&mut halted, "no carrier"),
             other => panic!("{other}"),
         };
         *count += fields.get("untold").map_or(1, |it| it.as_u64().unwrap());

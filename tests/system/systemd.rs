@@ -51,7 +51,7 @@ fn running_node_keeps_feeding_the_watchdog_during_a_store_outage() {
     let running = Service::start(&flags);
     assert_eq!(running.receive(), READY);
     server.stop(true);
-    until("the lease is lost", || running.log().contains("RUNBOOK.md#lease-lost"));
+    until("the lease is lost", || running.log().contains("runbook/nodes.md#lease-lost"));
     running.assert_is_fed();
 
     let mut starting = Service::start(&[&flags[..], &["--store-wait", "2s"]].concat());

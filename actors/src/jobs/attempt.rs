@@ -103,7 +103,7 @@ pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Durat
             tenant = %spec.tenant,
             polled_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
             untold,
-            runbook = "docs/RUNBOOK.md#blocked-thread",
+            runbook = "docs/runbook/jobs.md#blocked-thread",
             "a handler blocked its thread for more than {LONG_POLL:?} without yielding; \
              use job_blocking for long computations",
         );
@@ -205,7 +205,7 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
         && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())
     {
         tracing::warn!(
-            runbook = "docs/RUNBOOK.md#dropped-branch",
+            runbook = "docs/runbook/jobs.md#dropped-branch",
             "a flow timed out while one of its branches was in a sleep or a wait; its other \
              branches begin again when it resumes",
         );
@@ -242,7 +242,7 @@ fn custom_backoff(runner: &dyn HandlerRunner, attempt: u32) -> Option<Duration> 
     guarded(|| runner.backoff(attempt)).unwrap_or_else(|panic| {
         tracing::error!(
             panic,
-            runbook = "docs/RUNBOOK.md#panic",
+            runbook = "docs/runbook/jobs.md#panic",
             "a handler's backoff function panicked; using the backoff of its retry policy instead",
         );
         None

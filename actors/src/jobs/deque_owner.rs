@@ -595,7 +595,7 @@ impl Handler<ClearDeque> for DequeOwner {
         let forgotten = dispatcher.queued() + dispatcher.in_transit();
         tracing::warn!(
             forgotten,
-            runbook = "docs/RUNBOOK.md#lease-lost",
+            runbook = "docs/runbook/nodes.md#lease-lost",
             "lease lost; discarding this node's local queue, whose jobs remain in the store",
         );
         self.input(Input::LeaseLost, ctx);

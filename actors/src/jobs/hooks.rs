@@ -160,7 +160,7 @@ fn call(attempt: &Attempt, hook: impl FnOnce()) {
         tracing::error!(
             panic,
             job = %attempt.job.spec.id,
-            runbook = "docs/RUNBOOK.md#panic",
+            runbook = "docs/runbook/jobs.md#panic",
             "an attempt hook panicked; the job is not affected",
         );
     }

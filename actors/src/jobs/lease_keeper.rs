@@ -240,7 +240,7 @@ impl LeaseKeeper {
             buffered = buffered.len(),
             interrupted = interrupted.len(),
             dead = dead.len(),
-            runbook = "docs/RUNBOOK.md#jobs-taken-over",
+            runbook = "docs/runbook/nodes.md#jobs-taken-over",
             "reaped the expired lease of a node that stopped renewing it; that node's jobs were \
              released for other nodes to run",
         );
@@ -291,7 +291,7 @@ impl Carrier for LeaseKeeper {
             Effect::Lost { reason } => {
                 tracing::error!(
                     ?reason,
-                    runbook = "docs/RUNBOOK.md#lease-lost",
+                    runbook = "docs/runbook/nodes.md#lease-lost",
                     "this node lost its lease; aborting its running jobs and registering again",
                 );
                 metrics.leases_lost.increment();
@@ -335,7 +335,7 @@ impl Carrier for LeaseKeeper {
                 tracing::warn!(
                     jobs = jobs.len(),
                     dead = dead.len(),
-                    runbook = "docs/RUNBOOK.md#jobs-taken-over",
+                    runbook = "docs/runbook/nodes.md#jobs-taken-over",
                     "requeued jobs that this node held before it restarted or lost its lease",
                 );
                 self.recipients.events.do_send(JobEvent::Requeued {
@@ -388,14 +388,14 @@ impl Carrier for LeaseKeeper {
             }
             Effect::Interrupted(jobs) => tracing::warn!(
                 jobs,
-                runbook = "docs/RUNBOOK.md#claims-recovered",
+                runbook = "docs/runbook/stores.md#claims-recovered",
                 "the store showed jobs as running on this node that it was not running; their \
                  attempts were recorded as interrupted",
             ),
             Effect::Disown(claims) => {
                 tracing::warn!(
                     jobs = claims.len(),
-                    runbook = "docs/RUNBOOK.md#claims-recovered",
+                    runbook = "docs/runbook/stores.md#claims-recovered",
                     "this node is running jobs that the store does not show as its own; \
                      cancelling their handlers",
                 );
@@ -412,7 +412,7 @@ impl Carrier for LeaseKeeper {
             Effect::Adopt { jobs } => {
                 tracing::warn!(
                     jobs = jobs.len(),
-                    runbook = "docs/RUNBOOK.md#claims-recovered",
+                    runbook = "docs/runbook/stores.md#claims-recovered",
                     "recovered jobs that this node had claimed but was not tracking",
                 );
                 push.do_send(PushSorted { jobs, source: JobSource::Readopted });
@@ -494,27 +494,27 @@ fn warn_of_failure(input: &Input) {
         Input::Registered(Err(error)) => {
             tracing::error!(
                 %error,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "failed to register this node in the store and acquire a new lease; retrying",
             );
         }
         Input::Leases(Err(error)) => tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-fails",
+            runbook = "docs/runbook/stores.md#store-fails",
             "failed to list the leases of other nodes; will retry",
         ),
         Input::Reaped { owner, answer: Err(error) } => {
             tracing::warn!(
                 %error,
                 %owner,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "failed to requeue the jobs of a node whose lease has expired; will retry",
             );
         }
         Input::Readopted { answer: Err(error), .. } | Input::Interrupted(Err(error)) => {
             tracing::warn!(
                 %error,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "failed to recover jobs that this node had claimed but was not tracking; will retry",
             );
         }

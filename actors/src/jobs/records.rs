@@ -203,7 +203,7 @@ pub(super) fn quarantine(metrics: &Metrics, change: QuarantineChange) -> JobEven
                 succeeded_here = own.succeeded,
                 failed_on_peers = peers.failed,
                 succeeded_on_peers = peers.succeeded,
-                runbook = "docs/RUNBOOK.md#quarantined",
+                runbook = "docs/runbook/jobs.md#quarantined",
                 "jobs fail on this node but succeed on its peers; leaving them to the peers until \
                  a probe succeeds",
             );
@@ -230,7 +230,7 @@ pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
             tracing::warn!(
                 %handler,
                 waiting,
-                runbook = "docs/RUNBOOK.md#no-handler",
+                runbook = "docs/runbook/jobs.md#no-handler",
                 "no node runs this handler, or none serves its jobs' queue; they wait until a node does",
             );
             JobEvent::Unserved { handler, waiting }

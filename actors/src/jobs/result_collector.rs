@@ -314,7 +314,7 @@ impl Handler<LookedUp> for ResultCollector {
         {
             tracing::warn!(
                 %error,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "failed to look up job outcomes; will retry",
             );
         }

@@ -326,7 +326,7 @@ impl Handler<StealerReply> for Stealer {
                         tracing::warn!(
                             %error,
                             %victim,
-                            runbook = "docs/RUNBOOK.md#store-fails",
+                            runbook = "docs/runbook/stores.md#store-fails",
                             "failed to record in the store that this node has stolen jobs from \
                              another node; the jobs are not lost",
                         );

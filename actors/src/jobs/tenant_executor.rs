@@ -234,7 +234,7 @@ impl TenantExecutor {
                 tenant = %job.spec.tenant,
                 shard,
                 untold,
-                runbook = "docs/RUNBOOK.md#blocked-thread",
+                runbook = "docs/runbook/jobs.md#blocked-thread",
                 "a handler is blocking its thread without yielding; new jobs start on other \
                  threads if there are any",
             );
@@ -247,13 +247,13 @@ fn log_starts(answer: &StoreResult<Vec<bool>>) {
     if error.is_retryable() {
         tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-fails",
+            runbook = "docs/runbook/stores.md#store-fails",
             "failed to record job starts in the store; will retry",
         );
     } else if !log_if_gone(error) {
         tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-refuses",
+            runbook = "docs/runbook/stores.md#store-refuses",
             "the store refused to mark jobs as started, so this node did not run them; \
              they will be requeued, at the latest when this node's lease ends",
         );
@@ -265,7 +265,7 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
         Ok(recorded) => {
             for _ in recorded.iter().filter(|recorded| !**recorded) {
                 tracing::warn!(
-                    runbook = "docs/RUNBOOK.md#lease-lost",
+                    runbook = "docs/runbook/nodes.md#lease-lost",
                     "discarded the result of an attempt because this node no longer owns the job",
                 );
             }
@@ -273,7 +273,7 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
         Err(error) if error.is_retryable() => {
             tracing::warn!(
                 %error,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "failed to record the results of attempts in the store; will retry",
             );
         }
@@ -281,7 +281,7 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
             if !log_if_gone(error) {
                 tracing::error!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-refuses",
+                    runbook = "docs/runbook/stores.md#store-refuses",
                     "the store rejected the results of attempts; a job whose result cannot be \
                      stored is recorded as dead",
                 );
@@ -413,7 +413,7 @@ impl Carrier for TenantExecutor {
                     {
                         tracing::warn!(
                             %error,
-                            runbook = "docs/RUNBOOK.md#store-fails",
+                            runbook = "docs/runbook/stores.md#store-fails",
                             "a job was marked as started but did not run, and undoing that mark \
                              in the store failed; will retry if the error is transient",
                         );

@@ -64,7 +64,7 @@ impl MembershipLog {
         if id == me {
             match change {
                 Change::Isolated => tracing::warn!(
-                    runbook = "docs/RUNBOOK.md#cannot-join",
+                    runbook = "docs/runbook/nodes.md#cannot-join",
                     "this node is isolated: no member answers its probes; it keeps trying to \
                      reach them",
                 ),

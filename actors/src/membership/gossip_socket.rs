@@ -222,7 +222,7 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> RawDatagram {
                 } else {
                     tracing::warn!(
                         %error,
-                        runbook = "docs/RUNBOOK.md#system-limits",
+                        runbook = "docs/runbook/nodes.md#system-limits",
                         "failed to receive on the gossip socket; retrying",
                     );
                     sleep(RECEIVE_BACKOFF).await;

@@ -103,7 +103,7 @@ impl Handler<StopWorkers> for PassWorker {
             if let Err(error) = joined.await {
                 tracing::error!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#system-limits",
+                    runbook = "docs/runbook/nodes.md#system-limits",
                     "failed to wait for the pass worker threads to exit; they may still be running",
                 );
             }

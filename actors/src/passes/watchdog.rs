@@ -115,7 +115,7 @@ impl Watchdog {
             // The stalled heartbeat will reveal the exit instead.
             Some(Err(error)) => tracing::warn!(
                 %error,
-                runbook = "docs/RUNBOOK.md#system-limits",
+                runbook = "docs/runbook/nodes.md#system-limits",
                 "cannot watch a pass worker's process for exit; relying on its heartbeat instead",
             ),
             None => {}
@@ -155,7 +155,7 @@ impl Carrier for Watchdog {
         if let Err(error) = self.reclaimer.execute(effect, &mut self.report) {
             tracing::error!(
                 %error,
-                runbook = "docs/RUNBOOK.md#pass-files",
+                runbook = "docs/runbook/nodes.md#pass-files",
                 "cannot use the lock file of the pass directory; recovery of dead workers and \
                  clients is delayed",
             );

@@ -33,7 +33,7 @@ impl FailureLog {
                 %tenant,
                 attempt,
                 error,
-                runbook = "docs/RUNBOOK.md#dead-job",
+                runbook = "docs/runbook/jobs.md#dead-job",
                 "job failed permanently and will not be retried",
             ),
             FailureKind::Halted => tracing::error!(
@@ -43,7 +43,7 @@ impl FailureLog {
                 %tenant,
                 attempt,
                 error,
-                runbook = "docs/RUNBOOK.md#halted-flow",
+                runbook = "docs/runbook/jobs.md#halted-flow",
                 "a mistake in code or input has halted a flow; retry it after a fix, or cancel it \
                  to run its compensations",
             ),
@@ -70,7 +70,7 @@ impl FailureLog {
                     untold,
                     last_job = %job,
                     error,
-                    runbook = "docs/RUNBOOK.md#dead-job",
+                    runbook = "docs/runbook/jobs.md#dead-job",
                     "more jobs of this handler failed permanently than are logged one by one",
                 ),
                 FailureKind::Halted => tracing::error!(
@@ -78,7 +78,7 @@ impl FailureLog {
                     untold,
                     last_job = %job,
                     error,
-                    runbook = "docs/RUNBOOK.md#halted-flow",
+                    runbook = "docs/runbook/jobs.md#halted-flow",
                     "more flows of this handler were halted than are logged one by one",
                 ),
             }

@@ -29,7 +29,7 @@ pub fn drop_guarded<T>(value: T) {
 fn log_destructor_panic(reason: &str) {
     tracing::error!(
         reason,
-        runbook = "docs/RUNBOOK.md#panic",
+        runbook = "docs/runbook/jobs.md#panic",
         "a destructor panicked; the panic was caught and the node continues",
     );
 }

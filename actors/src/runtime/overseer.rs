@@ -193,7 +193,7 @@ impl Handler<NodeNotice> for Overseer {
                     tracing::warn!(
                         seed,
                         reason,
-                        runbook = "docs/RUNBOOK.md#cannot-join",
+                        runbook = "docs/runbook/nodes.md#cannot-join",
                         "a seed (a node to join through) rejected this node because their mesh \
                          settings or stores differ; will retry, but a starting node fails if \
                          every seed rejects it",
@@ -202,7 +202,7 @@ impl Handler<NodeNotice> for Overseer {
                     tracing::warn!(
                         seed,
                         reason,
-                        runbook = "docs/RUNBOOK.md#cannot-join",
+                        runbook = "docs/runbook/nodes.md#cannot-join",
                         "failed to join through a seed; will retry",
                     );
                 }

@@ -206,7 +206,7 @@ impl DeathReporter {
         tracing::error!(
             actor,
             reason,
-            runbook = "docs/RUNBOOK.md#node-stops",
+            runbook = "docs/runbook/nodes.md#node-stops",
             "an actor stopped unexpectedly; the node is stopping"
         );
         // A node that is already gone needs no report.

@@ -174,7 +174,7 @@ impl SingletonHost {
         tracing::error!(
             singleton = self.name,
             panic,
-            runbook = "docs/RUNBOOK.md#failing-singleton",
+            runbook = "docs/runbook/jobs.md#failing-singleton",
             "a singleton panicked; starting it again",
         );
         Poll::Ready(Some(format!("the actor {PANICKED}{panic}")))
@@ -220,7 +220,7 @@ impl SingletonHost {
         tracing::error!(
             singleton = self.name,
             crashes,
-            runbook = "docs/RUNBOOK.md#failing-singleton",
+            runbook = "docs/runbook/jobs.md#failing-singleton",
             "a singleton is halted because the nodes that ran it kept crashing",
         );
     }

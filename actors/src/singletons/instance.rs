@@ -130,7 +130,7 @@ impl<A: Actor<Context = Context<A>>> Drop for TypedInstance<A> {
             if let Err(panic) = guarded(|| future.poll_unpin(&mut cx)) {
                 tracing::error!(
                     panic,
-                    runbook = "docs/RUNBOOK.md#panic",
+                    runbook = "docs/runbook/jobs.md#panic",
                     "a singleton panicked while it was being stopped",
                 );
             }

@@ -15,7 +15,7 @@ pub(crate) fn log_if_gone(error: &StoreError) -> bool {
     if is_gone {
         tracing::error!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-lost",
+            runbook = "docs/runbook/stores.md#store-lost",
             "the store is lost: its database was removed, replaced, restored or upgraded while in \
              use; this node cannot continue",
         );
@@ -59,7 +59,7 @@ impl StoreHealth {
                 *self = Self::Failing { since: now };
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-refuses",
+                    runbook = "docs/runbook/stores.md#store-refuses",
                     "lease renewal failed because the database is unusable; retrying",
                 );
             }
@@ -67,7 +67,7 @@ impl StoreHealth {
                 *self = Self::Failing { since: now };
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-unavailable",
+                    runbook = "docs/runbook/stores.md#store-unavailable",
                     "lease renewal failed because the store is unavailable; retrying",
                 );
             }
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn logs_cite_different_runbook_entries_for_an_outage_and_a_replaced_database() {
-        let unavailable = "WARN docs/RUNBOOK.md#store-unavailable";
-        let lost = "ERROR docs/RUNBOOK.md#store-lost";
+        let unavailable = "WARN docs/runbook/stores.md#store-unavailable";
+        let lost = "ERROR docs/runbook/stores.md#store-lost";
         let down = Err(StoreError::Failed("connection refused".into()));
         let busy = Err(StoreError::Busy("too many requests".into()));
         let damaged = Err(StoreError::Unusable("damaged".into()));
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(logged(&[&gone, &gone, &down]), [lost]);
         // A database is usually replaced while its server is down.
         assert_eq!(logged(&[&down, &gone]), [unavailable, lost]);
-        assert_eq!(logged(&[&damaged]), ["WARN docs/RUNBOOK.md#store-refuses"]);
+        assert_eq!(logged(&[&damaged]), ["WARN docs/runbook/stores.md#store-refuses"]);
         assert_eq!(logged(&[&reaped, &ok]), [""; 0]);
     }
 }

@@ -75,7 +75,7 @@ impl Linker {
             tracing::warn!(
                 peer = %peer.node,
                 not_logged,
-                runbook = "docs/RUNBOOK.md#database-copy",
+                runbook = "docs/runbook/nodes.md#database-copy",
                 "refused to link with a node that uses another copy of this node's database",
             );
         }

@@ -166,7 +166,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#system-limits",
+                    runbook = "docs/runbook/nodes.md#system-limits",
                     "failed to accept a TCP connection; retrying",
                 );
                 sleep(ACCEPT_BACKOFF).await;

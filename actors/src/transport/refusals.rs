@@ -28,7 +28,7 @@ impl Refusals {
             %from,
             %reason,
             not_logged,
-            runbook = "docs/RUNBOOK.md#peer-refused",
+            runbook = "docs/runbook/nodes.md#peer-refused",
             "{what} was refused because the peer's mesh, key or protocol version does not match",
         );
     }

@@ -32,7 +32,7 @@ pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]
         let message = format!("No node can read the state of at least {actors} of type {name}.");
         let remedy = "Deploy a release that can, or replace the state";
         let item = Attention::new(AttentionKind::UnreadableActor, Urgency::Critical, message)
-            .with_runbook(remedy, "docs/RUNBOOK.md#unreadable-actor")
+            .with_runbook(remedy, "docs/runbook/jobs.md#unreadable-actor")
             .with_error(" ", &format!("In tenant {tenant}, {error}"));
         findings.attention.push(Attention { actor: Some(name.into()), ..item });
     }
@@ -68,7 +68,7 @@ pub fn add_absent(findings: &mut CensusFindings, previous: &SortedMap<String, (u
                  `meshwork singletons {name} --resume`"
             );
             let item = Attention::new(AttentionKind::AbsentSingleton, Urgency::Warning, message)
-                .with_runbook(&remedy, "docs/RUNBOOK.md#absent-singleton");
+                .with_runbook(&remedy, "docs/runbook/jobs.md#absent-singleton");
             findings.attention.push(Attention {
                 actor: Some(name.clone()),
                 since_ms: Some(*since_ms),
@@ -82,7 +82,7 @@ fn trouble(name: &str, holder: &Holder, now_ms: u64) -> Option<Attention> {
     let item = |message| {
         let remedy = format!("Fix the cause and run `meshwork singletons {name} --resume`");
         Attention::new(AttentionKind::FailingSingleton, Urgency::Critical, message)
-            .with_runbook(&remedy, "docs/RUNBOOK.md#failing-singleton")
+            .with_runbook(&remedy, "docs/runbook/jobs.md#failing-singleton")
     };
     if let Some(until_ms) = holder.halted_until_ms {
         let times = counted(holder.crashes.len() as u64, false, "time");

@@ -18,7 +18,7 @@ pub const HALT_REMEDY: &str = "Fix the cause and resume with `meshwork retry --h
     to compensate";
 
 /// The runbook's entry for halted flows.
-pub const HALT_RUNBOOK: &str = "docs/RUNBOOK.md#halted-flow";
+pub const HALT_RUNBOOK: &str = "docs/runbook/jobs.md#halted-flow";
 
 /// A paused queue with a backlog becomes critical after this long, because the pause may have been
 /// forgotten.

@@ -95,7 +95,7 @@ pub(super) fn stalled_queues(
             MOVING_WINDOW.as_secs(),
         );
         let item = Attention::new(AttentionKind::StalledQueue, Urgency::Warning, message)
-            .with_runbook(&cause, "docs/RUNBOOK.md#stalled-queue");
+            .with_runbook(&cause, "docs/runbook/jobs.md#stalled-queue");
         Some(Attention { queue: Some(queue.clone()), ..item })
     };
     census.queues.iter().filter_map(item).collect()

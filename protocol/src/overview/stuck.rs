@@ -170,7 +170,7 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
         actor: address.map(|it| type_of(it).to_owned()),
         job: Some(id),
         ..Attention::new(AttentionKind::StuckJob, urgency, message)
-            .with_runbook("Fix the cause, roll back or cancel", "docs/RUNBOOK.md#stuck-job")
+            .with_runbook("Fix the cause, roll back or cancel", "docs/runbook/jobs.md#stuck-job")
             .with_last_error(error)
     };
     add(findings, item);
@@ -192,7 +192,7 @@ pub fn add_stopped(findings: &mut CensusFindings, record: &JobRecord, stop: Stuc
         );
         let remedy = "Fix the cause and retry it, or undo the step yourself and delete the job";
         let item = Attention::new(AttentionKind::DeadCompensation, Urgency::Critical, message)
-            .with_runbook(remedy, "docs/RUNBOOK.md#dead-compensation")
+            .with_runbook(remedy, "docs/runbook/jobs.md#dead-compensation")
             .with_last_error(error);
         add(
             findings,
@@ -251,6 +251,6 @@ pub fn add_blocking(findings: &mut CensusFindings, front: FoundJob) {
     );
     let remedy = "Unless that is intended, check what it waits for, or cancel it";
     let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, message)
-        .with_runbook(remedy, "docs/RUNBOOK.md#blocked-key");
+        .with_runbook(remedy, "docs/runbook/jobs.md#blocked-key");
     add(findings, Attention { queue: Some(queue), handler: Some(handler), job: Some(id), ..item });
 }

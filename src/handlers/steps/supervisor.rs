@@ -295,7 +295,7 @@ fn warn_of(dropped: OutsideAwaits) {
 
     if dropped == OutsideAwaits::Present {
         tracing::warn!(
-            runbook = "docs/RUNBOOK.md#dropped-branch",
+            runbook = "docs/runbook/jobs.md#dropped-branch",
             "a flow was suspended while one of its branches awaited something outside a step; \
              that branch begins again when the flow resumes",
         );
@@ -304,7 +304,7 @@ fn warn_of(dropped: OutsideAwaits) {
             HIDDEN.with(|(it, since)| it.admit(Instant::ZERO + since.elapsed()))
     {
         tracing::warn!(
-            runbook = "docs/RUNBOOK.md#dropped-branch",
+            runbook = "docs/runbook/jobs.md#dropped-branch",
             suppressed,
             "a flow was suspended in a join that hides its branches; any that awaited something \
              outside a step begins again when the flow resumes",

@@ -77,7 +77,7 @@ async fn time_left(
         return Ok(Duration::ZERO);
     }
     tracing::warn!(
-        runbook = "docs/RUNBOOK.md#undecodable-job",
+        runbook = "docs/runbook/jobs.md#undecodable-job",
         "failed to decode a job's arguments or steps; leaving the job to other nodes",
     );
     let deadline = StepValue::SleepMs(timeout.as_secs() * 1_000);

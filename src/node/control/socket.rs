@@ -191,7 +191,7 @@ pub async fn serve(mut socket: BoundSocket, service: ControlService) {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#system-limits",
+                    runbook = "docs/runbook/nodes.md#system-limits",
                     "failed to accept a connection on the control socket; will retry",
                 );
                 actix_rt::time::sleep(Duration::from_millis(100)).await;

@@ -110,7 +110,7 @@ impl StopTask {
         if !matches!(reason, StopReason::ShutDown | StopReason::Drained) {
             tracing::error!(
                 %reason,
-                runbook = "docs/RUNBOOK.md#node-stops",
+                runbook = "docs/runbook/nodes.md#node-stops",
                 "the node is stopping without a graceful shutdown; running handlers are aborted",
             );
         }
@@ -332,7 +332,7 @@ async fn stop_actor(actor: RunningActor) -> bool {
     if !ended {
         tracing::error!(
             actor = name,
-            runbook = "docs/RUNBOOK.md#blocked-thread",
+            runbook = "docs/runbook/jobs.md#blocked-thread",
             "an actor did not stop in time because its thread is blocked; the shutdown continues \
              without waiting for that actor",
         );

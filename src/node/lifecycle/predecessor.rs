@@ -24,7 +24,7 @@ pub(super) async fn await_predecessor(
     tracing::warn!(
         holder = %owner,
         term = ?config.term(),
-        runbook = "docs/RUNBOOK.md#id-has-a-lease",
+        runbook = "docs/runbook/nodes.md#id-has-a-lease",
         "another process holds a lease under this node's id; waiting to see whether it is renewed",
     );
     let succession = Succession::new(config, (owner.generation, *renewals), Clock.now());

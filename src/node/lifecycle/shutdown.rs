@@ -83,14 +83,14 @@ impl Shutdown {
         match &reason {
             StopReason::ShutDown | StopReason::Drained => return shutdown.unwrap_or_default(),
             StopReason::SystemEnded => tracing::error!(
-                runbook = "docs/RUNBOOK.md#no-shutdown",
+                runbook = "docs/runbook/nodes.md#no-shutdown",
                 "the actix System stopped before the node was shut down; running handlers were \
                  aborted, and their jobs are requeued when the lease expires; shut the node down \
                  first, as Mesh::serve does",
             ),
             reason => tracing::warn!(
                 %reason,
-                runbook = "docs/RUNBOOK.md#node-stops",
+                runbook = "docs/runbook/nodes.md#node-stops",
                 "graceful shutdown did not complete because the node stopped for another reason",
             ),
         }

@@ -146,14 +146,14 @@ pub(crate) async fn open(
             if let Some(reason) = wal_reset_bug() {
                 tracing::warn!(
                     reason,
-                    runbook = "docs/RUNBOOK.md#old-sqlite",
+                    runbook = "docs/runbook/stores.md#old-sqlite",
                     "the linked SQLite can lose commits",
                 );
             }
             if Store::is_sqlite_url(&path.to_string_lossy()) {
                 tracing::warn!(
                     path = %path.display(),
-                    runbook = "docs/RUNBOOK.md#sqlite-url",
+                    runbook = "docs/runbook/stores.md#sqlite-url",
                     "the store looks like a URL, but is taken as a file name; stop the nodes, rename \
                      the file and its -wal file, and give the plain path",
                 );

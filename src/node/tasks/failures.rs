@@ -73,7 +73,7 @@ impl FailureReporter {
             let jobs = log.unread().len();
             tracing::error!(
                 jobs,
-                runbook = "docs/RUNBOOK.md#dead-job",
+                runbook = "docs/runbook/jobs.md#dead-job",
                 "interrupted jobs may be dead, but the node stopped before it could read them; \
                  list them with `meshwork dead`",
             );

@@ -85,7 +85,7 @@ pub(crate) async fn prune(
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-fails",
+                    runbook = "docs/runbook/stores.md#store-fails",
                     "failed to delete jobs past their retention period; will retry",
                 );
                 if step.is_some() {
@@ -108,7 +108,7 @@ fn report_disagreements(
         tracing::warn!(
             rule = rule.selector,
             periods_ms = %serde_json::json!(rule.disagreement),
-            runbook = "docs/RUNBOOK.md#retention-differs",
+            runbook = "docs/runbook/stores.md#retention-differs",
             "nodes disagree about a retention period; the longest applies",
         );
     }
@@ -123,7 +123,7 @@ fn report_leftovers(policy: &Policy, reported: &[LeftoverRule]) -> Vec<LeftoverR
     for rule in rules.iter().filter(|rule| !reported.contains(rule)) {
         tracing::warn!(
             %rule,
-            runbook = "docs/RUNBOOK.md#leftover-retention",
+            runbook = "docs/runbook/stores.md#leftover-retention",
             "a short retention period still applies, although no running node has that setting",
         );
     }

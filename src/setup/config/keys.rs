@@ -149,7 +149,7 @@ impl Exposure {
             tracing::warn!(
                 %addr,
                 %keys,
-                runbook = "docs/RUNBOOK.md#insecure",
+                runbook = "docs/runbook/nodes.md#insecure",
                 "insecure: any process that reaches this node can join the mesh, read jobs and \
                  take them; configure a key to prevent this",
             );

@@ -60,7 +60,7 @@ impl EventReporter {
                     actor = &*actor.key,
                     tenant = %actor.tenant,
                     untold,
-                    runbook = "docs/RUNBOOK.md#unreadable-actor",
+                    runbook = "docs/runbook/jobs.md#unreadable-actor",
                     "an actor's state cannot be read by this node or its peers, so its messages wait; \
                      deploy code that can read it, or replace the state",
                 );
@@ -71,7 +71,7 @@ impl EventReporter {
                     tenant = %timer.tenant,
                     job = %timer.id,
                     ?delay,
-                    runbook = "docs/RUNBOOK.md#dead-job",
+                    runbook = "docs/runbook/jobs.md#dead-job",
                     "a repeating timer is delayed because crashes made its last message a dead letter; \
                      fix the cause, and run this job now to resume the timer",
                 );
@@ -83,7 +83,7 @@ impl EventReporter {
                     signal = %signal.signal,
                     receiver = %signal.to,
                     untold,
-                    runbook = "docs/RUNBOOK.md#undelivered-signal",
+                    runbook = "docs/runbook/jobs.md#undelivered-signal",
                     "an actor's signal was dropped because its receiver is unknown or has finished",
                 );
             }
@@ -97,7 +97,7 @@ impl EventReporter {
             tracing::warn!(
                 %error,
                 untold,
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "a store request for durable actors failed; will retry",
             );
         }

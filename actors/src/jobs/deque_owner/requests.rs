@@ -82,7 +82,7 @@ impl StoreRecipients {
             if let Some(error) = failure(&answer) {
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-fails",
+                    runbook = "docs/runbook/stores.md#store-fails",
                     "no jobs could be claimed because the store request failed; will retry",
                 );
             }
@@ -116,7 +116,7 @@ impl StoreRecipients {
             if let Some(error) = failure(&answer) {
                 tracing::warn!(
                     %error,
-                    runbook = "docs/RUNBOOK.md#store-fails",
+                    runbook = "docs/runbook/stores.md#store-fails",
                     "failed to take back jobs that this node offered to another node, which did not \
                      confirm the steal in time; will retry",
                 );
@@ -134,7 +134,7 @@ impl StoreRecipients {
                 tracing::warn!(
                     %error,
                     %digest,
-                    runbook = "docs/RUNBOOK.md#store-fails",
+                    runbook = "docs/runbook/stores.md#store-fails",
                     "failed to read which handlers a member runs; will retry",
                 );
             }

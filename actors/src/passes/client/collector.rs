@@ -83,7 +83,7 @@ fn collect(shared: &Shared) {
     if let Err(reason) = guarded(|| shared.collect_routed()) {
         tracing::error!(
             reason,
-            runbook = "docs/RUNBOOK.md#panic",
+            runbook = "docs/runbook/jobs.md#panic",
             "the completion callback of a pass client panicked; collection continues",
         );
     }

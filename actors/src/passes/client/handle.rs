@@ -357,7 +357,7 @@ fn report_dropped(client: &str, replies: u64) {
     tracing::warn!(
         client,
         replies,
-        runbook = "docs/RUNBOOK.md#pass-results-dropped",
+        runbook = "docs/runbook/nodes.md#pass-results-dropped",
         "results of passes were dropped before this client returned to collect them",
     );
     if !tracing::enabled!(tracing::Level::WARN) {

@@ -244,7 +244,7 @@ impl PassHost {
                 self.local_workers.stop.raise();
                 tracing::error!(
                     file = %path,
-                    runbook = "docs/RUNBOOK.md#pass-files",
+                    runbook = "docs/runbook/nodes.md#pass-files",
                     "the pass file was removed, so new processes cannot reach the running ones; \
                      restart every process that uses the directory",
                 );

@@ -203,7 +203,7 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
                         closure = %closure.name,
                         %known,
                         %id,
-                        runbook = "docs/RUNBOOK.md#pass-closures",
+                        runbook = "docs/runbook/nodes.md#pass-closures",
                         "two pass closure names hash to the same id, so a pass may run the wrong \
                          closure; rename one of them",
                     );
@@ -212,7 +212,7 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
             None => tracing::error!(
                 closure = %closure.name,
                 %id,
-                runbook = "docs/RUNBOOK.md#pass-closures",
+                runbook = "docs/runbook/nodes.md#pass-closures",
                 "cannot register this closure because the pass directory already has the maximum \
                  of {PASS_CLOSURES_MAX} closures; calls to it will find no worker",
             ),

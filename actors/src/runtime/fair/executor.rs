@@ -209,7 +209,7 @@ impl<K: TenantKey> FairExecutor<K> {
                 tracing::error!(
                     tenant = ?name,
                     reason,
-                    runbook = "docs/RUNBOOK.md#panic",
+                    runbook = "docs/runbook/jobs.md#panic",
                     "a tenant's future panicked and was dropped; other futures continue",
                 );
             }

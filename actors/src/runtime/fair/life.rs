@@ -208,7 +208,7 @@ impl SliceRunner {
                 tracing::error!(
                     actor,
                     reason,
-                    runbook = "docs/RUNBOOK.md#panic",
+                    runbook = "docs/runbook/jobs.md#panic",
                     "an actor panicked; restarting it",
                 );
                 defer(cx);

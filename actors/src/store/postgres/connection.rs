@@ -139,7 +139,7 @@ impl PgConnection {
         }
         tracing::warn!(
             database = %self.database.options(),
-            runbook = "docs/RUNBOOK.md#store-rewound",
+            runbook = "docs/runbook/stores.md#store-rewound",
             "client_min_messages is `error`, so a commit that did not reach a synchronous standby \
              looks successful; set it to `warning` for this role",
         );
@@ -163,7 +163,7 @@ impl PgConnection {
         if state.history.resumed(epoch, rewound) {
             tracing::warn!(
                 database = %self.database.options(),
-                runbook = "docs/RUNBOOK.md#store-rewound",
+                runbook = "docs/runbook/stores.md#store-rewound",
                 "the database has gone back in time, as after an asynchronous failover or a \
                  restore; jobs enqueued since then are lost, and jobs that ran since then may run \
                  again",

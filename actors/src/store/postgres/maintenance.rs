@@ -80,7 +80,7 @@ pub(super) async fn set_aside(session: &mut PgSession, jobs: Vec<(Uuid, String)>
         tracing::error!(
             %id,
             error,
-            runbook = "docs/RUNBOOK.md#unreadable-job",
+            runbook = "docs/runbook/stores.md#unreadable-job",
             "a job's row cannot be read; marking the job as dead",
         );
     }
@@ -115,7 +115,7 @@ fn report(outcome: StoreResult<()>) {
     {
         tracing::warn!(
             %error,
-            runbook = "docs/RUNBOOK.md#store-fails",
+            runbook = "docs/runbook/stores.md#store-fails",
             "failed to process expired and dependent jobs; will retry",
         );
     }

@@ -187,7 +187,7 @@ impl<'a> Migrator<'a> {
             .map_err(refused)?;
         tracing::warn!(
             database = %self.options,
-            runbook = "docs/RUNBOOK.md#incomplete-copy",
+            runbook = "docs/runbook/stores.md#incomplete-copy",
             "repaired an incomplete copy of the store: {damage}",
         );
         self.read().await.map_err(refused)
@@ -299,7 +299,7 @@ impl<'a> Migrator<'a> {
         tracing::warn!(
             database = %self.options,
             reason,
-            runbook = "docs/RUNBOOK.md#migration-waits",
+            runbook = "docs/runbook/stores.md#migration-waits",
             "a schema migration is waiting for other transactions, and will continue by itself",
         );
     }
@@ -352,7 +352,7 @@ pub(super) fn report_late(options: &PostgresOptions, reason: &str, wait: Duratio
         database = %options,
         %reason,
         ?wait,
-        runbook = "docs/RUNBOOK.md#late-database",
+        runbook = "docs/runbook/stores.md#late-database",
         "the database is not available yet; waiting for it",
     );
 }

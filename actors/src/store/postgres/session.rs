@@ -507,7 +507,7 @@ impl PgSession {
     fn warn(&mut self, error: &StoreError) {
         if error.is_retryable() && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
-                runbook = "docs/RUNBOOK.md#store-fails",
+                runbook = "docs/runbook/stores.md#store-fails",
                 "the database connection failed; reconnecting: {error}"
             );
         }

@@ -326,7 +326,7 @@ impl Database {
             %path,
             requests,
             untold,
-            runbook = "docs/RUNBOOK.md#store-fails",
+            runbook = "docs/runbook/stores.md#store-fails",
             "a SQLite transaction failed, and so did all requests in it: {error}",
         );
     }

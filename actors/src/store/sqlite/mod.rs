@@ -100,7 +100,7 @@ impl SqliteStore {
         {
             tracing::warn!(
                 kind,
-                runbook = "docs/RUNBOOK.md#network-filesystem",
+                runbook = "docs/runbook/stores.md#network-filesystem",
                 "the SQLite database is on a network filesystem, which can corrupt it; move it to \
                  a local disk",
             );

@@ -33,7 +33,7 @@ impl From<Error> for ConnectFailure {
 pub(in super::super) fn report_shortage(error: &str) {
     tracing::warn!(
         error,
-        runbook = "docs/RUNBOOK.md#few-connections",
+        runbook = "docs/runbook/stores.md#few-connections",
         "failed to open a further database connection; sharing those that are open",
     );
 }

@@ -113,7 +113,7 @@ async fn send(
     } else if let Some(owner) = call.owner.filter(|_| tries.is_in_doubt && !call.stamps.is_empty())
     {
         tracing::warn!(
-            runbook = "docs/RUNBOOK.md#claims-recovered",
+            runbook = "docs/runbook/stores.md#claims-recovered",
             "the outcome of a commit is unknown; any jobs that it claimed or started will be \
              requeued when the database responds",
         );

@@ -405,7 +405,7 @@ impl Read for Scan {
                 Err(error) => tracing::warn!(
                     place = position.seq,
                     error,
-                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    runbook = "docs/runbook/stores.md#unreadable-job",
                     "a job's row cannot be read; omitting the job from the listing",
                 ),
             }

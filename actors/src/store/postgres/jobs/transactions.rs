@@ -157,7 +157,7 @@ impl Transactions {
         if outage.warnings.admit(Clock.now()).is_some() {
             tracing::warn!(
                 error,
-                runbook = "docs/RUNBOOK.md#no-transaction",
+                runbook = "docs/runbook/stores.md#no-transaction",
                 "failed to begin a transaction for handlers; their jobs wait or run on other nodes",
             );
         }

@@ -497,7 +497,7 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<La
     if is_repair {
         tracing::warn!(
             path = %path.display(),
-            runbook = "docs/RUNBOOK.md#incomplete-copy",
+            runbook = "docs/runbook/stores.md#incomplete-copy",
             "repaired an incomplete copy of the store",
         );
     }

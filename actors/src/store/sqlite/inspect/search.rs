@@ -285,7 +285,7 @@ impl IndexScan<'_> {
                 Err(e) if is_invalid_row(&e) => tracing::warn!(
                     seq,
                     error = %e,
-                    runbook = "docs/RUNBOOK.md#unreadable-job",
+                    runbook = "docs/runbook/stores.md#unreadable-job",
                     "a job's row cannot be read; omitting the job from the listing",
                 ),
                 read => read?,

@@ -225,7 +225,7 @@ pub(crate) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite:
     tracing::error!(
         seq,
         error = %e,
-        runbook = "docs/RUNBOOK.md#unreadable-job",
+        runbook = "docs/runbook/stores.md#unreadable-job",
         "a job's row cannot be read; marking the job as dead",
     );
     let error = format!("its row cannot be read: {e}");

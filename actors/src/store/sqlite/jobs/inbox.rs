@@ -168,7 +168,7 @@ impl InboxImporter {
         let error = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
         tracing::error!(
             error,
-            runbook = "docs/RUNBOOK.md#invalid-inbox-row",
+            runbook = "docs/runbook/jobs.md#invalid-inbox-row",
             "a row of the SQLite inbox is not a valid job; storing it as a dead job",
         );
         let items = serde_json::from_slice::<Vec<&RawValue>>(text).ok();

@@ -228,7 +228,7 @@ pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_
     let (delay, error) = (UNREADABLE_STATE_DELAY, Unreadable::error("a/k", "why"));
     let expected = format!(
         "No node can read the state of at least 1 actor of type a. Deploy a release that can, or \
-         replace the state; see docs/RUNBOOK.md#unreadable-actor. In tenant default, {error}"
+         replace the state; see docs/runbook/jobs.md#unreadable-actor. In tenant default, {error}"
     );
     let check = async |place: &str| {
         let found = census(&t).await;
@@ -277,7 +277,7 @@ pub(super) async fn census_reports_a_halted_or_failing_singleton_until_it_is_res
     assert_eq!(last, [("x", None, 3), ("y", Some(a.node), 0)]);
     let remedy = |name: &str| {
         format!(
-            "Fix the cause and run `meshwork singletons {name} --resume`; see docs/RUNBOOK.md#failing-singleton."
+            "Fix the cause and run `meshwork singletons {name} --resume`; see docs/runbook/jobs.md#failing-singleton."
         )
     };
     let expected = [

@@ -280,7 +280,7 @@ pub(super) async fn census_finds_a_halted_flow_among_many_delayed_jobs(t: Subjec
     let found = census(&t, SMALL).await;
     assert_eq!((found.totals.halted, found.queues[0].jobs.halted), (1, 1));
     let message = "Handler digest has 1 halted flow in queue default. Fix the cause and resume with \
-        `meshwork retry --halted`, or cancel to compensate; see docs/RUNBOOK.md#halted-flow. \
+        `meshwork retry --halted`, or cancel to compensate; see docs/runbook/jobs.md#halted-flow. \
         The error of one flow: panicked";
     assert_eq!(messages(&found), [message]);
     assert_eq!(t.admin().halted().await, Ok([(handler("digest"), 1)].into()));
