@@ -233,6 +233,8 @@ pub use actors::actor::{DurableActor, DurableContext, Handles};
 pub use actors::singleton::{Singleton, SingletonContext};
 pub use actors::singleton_message::SingletonMessage;
 pub use client::Client;
+pub use flows::children::{Child, Children};
+pub use flows::events::FirstOf;
 pub use handle::MeshHandle;
 pub use handlers::any_error::AnyError;
 pub use handlers::app_runtime::AppRuntime;
@@ -240,8 +242,6 @@ pub use handlers::chunk::{Chunk, ChunkResult};
 pub use handlers::context::{Data, JobContext};
 pub use handlers::error::JobError;
 pub use handlers::options::JobOptions;
-pub use handlers::steps::family::{Child, Children};
-pub use handlers::steps::waits::FirstOf;
 #[cfg(feature = "postgres-no-provider")]
 pub use handlers::transaction::PgTransaction;
 pub use jobs::calls::CallError;

@@ -131,7 +131,8 @@ async fn measure(server: &Server, is_linked: bool) -> Result<Measured> {
     let start = async |nodes: &[Mesh], slots: usize| {
         let seed = nodes.first().filter(|_| is_linked).map(|it| it.gossip_addr().to_string());
         builder(&format!("node-{}", nodes.len()), &url)
-            .job(run).job(wait)
+            .job(run)
+            .job(wait)
             .slots(slots)
             .seeds(seed)
             .start()

@@ -58,8 +58,8 @@ impl AppRuntime {
     /// poll of its caller, so a timeout, a cancellation or an expired lease stops it at its next
     /// `.await`.
     ///
-    /// In a flow, pass the returned future to a [step](crate::JobContext::step), and keep steps out of
-    /// `work`. Your own task-local values are not passed on.
+    /// In a flow, call this inside a [step](crate::flows::FlowContext::step). Your own
+    /// task-local values are not passed on.
     ///
     /// # Errors
     /// Returns the error of `work`, or a retryable error if the runtime has shut down.

@@ -20,7 +20,6 @@ use super::error::JobError;
 use super::not_started::not_started;
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
-use super::steps::state::verdict;
 
 /// A synchronous function that runs jobs of one type on a pool thread, which it may block.
 ///
@@ -50,8 +49,7 @@ where
     }
 
     fn call(&self, job: J, cx: &JobContext) -> Result<J::Output, JobError> {
-        let returned = self.apply(job, Args::extract(cx)?);
-        verdict(cx).map_or(returned, Err)
+        self.apply(job, Args::extract(cx)?)
     }
 }
 

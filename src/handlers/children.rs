@@ -60,7 +60,7 @@ impl JobContext {
     /// attempt therefore enqueues the same job. Only the first enqueue stores the child, with its
     /// arguments and options. This holds until the finished child is deleted by the retention
     /// policy. Give each child of a job its own name, even if the children have different types. A
-    /// flow that [continues](Self::continue_with) gets new ids.
+    /// flow that [continues](crate::flows::FlowContext::continue_with) gets new ids.
     ///
     /// The child belongs to the current job's tenant, unless `job` has a tenant other than `default`.
     /// To override that, call [`tenant`](Enqueue::tenant) on the result.
@@ -93,7 +93,7 @@ impl JobContext {
     ///
     /// The new job's id is [derived](Self::child) from `name`. The new job is not cancelled with
     /// the current job. To cancel a job with its parent, or to await its outcome, use
-    /// [`start_child`](Self::start_child).
+    /// [`FlowContext::start_child`](crate::flows::FlowContext::start_child).
     ///
     /// # Errors
     /// Returns an [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
@@ -116,13 +116,9 @@ impl JobContext {
             (&job.handler, &job.tenant, &job.unique)
                 == (&own.handler, &own.tenant, &own.terms.unique)
         };
-        match self.0.steps.get() {
-            Some(mut flow) if own.terms.unique.is_some() && jobs.into_iter().any(has_own_key) => {
-                flow.journal.refuse(&EnqueueError::OwnUniqueKey.to_string(), Vec::new());
-                Err(EnqueueError::OwnUniqueKey)
-            }
-            _ => Ok(()),
-        }
+        let is_refused =
+            self.is_flow() && own.terms.unique.is_some() && jobs.into_iter().any(has_own_key);
+        if is_refused { Err(EnqueueError::OwnUniqueKey) } else { Ok(()) }
     }
 
     /// Validates a job and chooses its affinity, for insertion as part of another store write. Such

@@ -279,7 +279,7 @@ impl JobContext {
     /// # Errors
     /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails. A flow
     /// cannot enqueue a job that has the flow's own unique key. Use
-    /// [`continue_with`](Self::continue_with) for that.
+    /// [`continue_with`](crate::flows::FlowContext::continue_with) for that.
     pub async fn enqueue<J: Job>(
         &self,
         job: impl IntoEnqueue<J>,
@@ -325,14 +325,14 @@ impl JobContext {
         Ok(Prerequisites::new(self.placer()?.prerequisites.clone(), self.id()))
     }
 
-    pub(super) fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
+    pub(crate) fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
         crate::jobs::effects::may_send()?;
         self.placer()
     }
 
     /// Returns the enqueuer without checking that sending is allowed. The caller must not store a
     /// job with it.
-    pub(super) fn placer(&self) -> Result<Arc<Enqueuer>, StoreError> {
+    pub(crate) fn placer(&self) -> Result<Arc<Enqueuer>, StoreError> {
         self.0.extensions.get().ok_or_else(|| {
             StoreError::Unusable(
                 "this JobContext is not attached to a node; create it with TestMesh::context"
@@ -342,7 +342,7 @@ impl JobContext {
     }
 
     #[cfg(feature = "postgres-no-provider")]
-    pub(super) fn transaction(&self) -> Option<super::transaction::PgTransaction> {
+    pub(crate) fn transaction(&self) -> Option<super::transaction::PgTransaction> {
         self.0.extensions.get::<super::transaction::PgTransaction>().map(|open| (*open).clone())
     }
 }

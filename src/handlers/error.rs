@@ -4,13 +4,10 @@ use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use meshwork_protocol::flow::Origin;
 use meshwork_protocol::flow::notes::{FailureKind, StepFailure};
 use meshwork_protocol::job::encoding::phrases::HANDLER_TIMED_OUT_AFTER;
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::micros;
-
-use super::inference::Tag;
 
 /// The maximum number of an error's sources that its message includes.
 const CAUSES_MAX: usize = 16;
@@ -46,7 +43,6 @@ const CAUSES_MAX: usize = 16;
 pub struct JobError {
     error: String,
     again: Again,
-    origin: Tag,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +58,7 @@ enum Again {
 
 impl JobError {
     fn new(error: String, again: Again) -> Self {
-        Self { error, again, origin: Tag::current() }
+        Self { error, again }
     }
 
     /// Creates an error that retries the job after its backoff, if the job has attempts left.
@@ -129,7 +125,6 @@ impl JobError {
 
     /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
     pub fn message(&self) -> &str {
-        self.origin.read();
         &self.error
     }
 
@@ -160,18 +155,8 @@ impl JobError {
         }
     }
 
-    /// Tags the error with the number under which the flow's journal has recorded the failure.
-    /// Called just before the handler gets the error.
-    pub(super) fn of(self, observed_failure: usize) -> Self {
-        Self { origin: Tag::of(observed_failure), ..self }
-    }
-
-    pub(super) fn origin(&self) -> Origin {
-        self.origin.0
-    }
-
     /// Returns the form in which a flow stores the error.
-    pub(super) fn failure(&self) -> StepFailure {
+    pub(crate) fn failure(&self) -> StepFailure {
         let kind = match self.again {
             Again::Backoff | Again::After(_) | Again::At(_) => FailureKind::Retry,
             Again::Snooze(_) => FailureKind::Snoozed,
@@ -182,7 +167,7 @@ impl JobError {
         StepFailure { message: self.error.clone(), kind, delay_ms }
     }
 
-    pub(super) fn replayed(StepFailure { message, kind, delay_ms }: StepFailure) -> Self {
+    pub(crate) fn replayed(StepFailure { message, kind, delay_ms }: StepFailure) -> Self {
         let delay = delay_ms.map(Duration::from_millis);
         let again = match kind {
             FailureKind::Retry => delay.map_or(Again::Backoff, Again::After),

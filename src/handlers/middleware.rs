@@ -10,7 +10,6 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::context::JobContext;
 use super::error::JobError;
-use super::steps::state::verdict;
 
 /// Code that runs around each attempt, and can prevent it or change its error.
 ///
@@ -83,7 +82,7 @@ pub(crate) fn layer(middleware: impl Middleware) -> Layer {
             let mut end = None;
             let returned =
                 middleware.around(&cx, Next { runner: &*runner, attempt, end: &mut end }).await;
-            match (verdict(&cx).map_or(returned, Err), end) {
+            match (cx.verdict().map_or(returned, Err), end) {
                 (Ok(()), Some(end)) | (_, Some(end @ AttemptEnd::Recorded(_))) => end,
                 (Err(error), Some(end)) if JobError::of_end(&end).as_ref() == Some(&error) => end,
                 (Err(error), _) => error.into_end(),

@@ -42,18 +42,20 @@ pub(crate) mod context;
 pub(crate) mod enqueuer;
 pub(crate) mod error;
 pub(crate) mod hook;
-mod inference;
 pub(crate) mod late;
 pub(crate) mod middleware;
 pub(crate) mod not_started;
 pub(crate) mod options;
-mod polling;
+pub(crate) mod output;
+pub(crate) mod polling;
 pub(crate) mod prerequisites;
 pub(crate) mod progress;
+mod runs;
 pub(crate) mod serial_chunks;
 pub(crate) mod shutdown;
-mod signature;
-pub(crate) mod steps;
+pub(crate) mod signature;
+pub(crate) mod step_scope;
+pub(crate) mod store;
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod transaction;
 

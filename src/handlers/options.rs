@@ -41,7 +41,6 @@ pub struct JobOptions {
     limits: Limits,
     /// The handler enforces all timeouts itself, so the node enforces none.
     pub(crate) is_self_timed: bool,
-    pub(crate) renews_attempts: bool,
     pub(crate) version: u32,
     pub(crate) chunk: ChunkRule,
 }
@@ -71,7 +70,6 @@ impl Default for JobOptions {
             backoff_by: None,
             limits: Limits::default(),
             is_self_timed: false,
-            renews_attempts: false,
             version: 0,
             chunk: ChunkRule { max_jobs: 100, max_wait: Duration::from_millis(100) },
         }
@@ -125,25 +123,11 @@ impl JobOptions {
         self.backoff(backoff, backoff_max).max_attempts(attempts)
     }
 
-    /// Resets a job's attempt count whenever it finishes a new [step](crate::JobContext::step).
-    ///
-    /// The attempts and the backoff then apply to each step, so unrelated failures do not add up to
-    /// fail a long flow. By default, all steps share the job's attempts.
-    #[must_use]
-    #[deprecated(
-        since = "0.1.4",
-        note = "take a `FlowContext`, whose steps have their own attempts"
-    )]
-    pub fn attempts_per_step(mut self) -> Self {
-        self.renews_attempts = true;
-        self
-    }
-
     /// Sets the version of the handler. Defaults to 0. Raise it when you make a change that must
     /// not affect flows that have already started.
     ///
     /// A flow keeps the version with which its run began, and reads it with
-    /// [`JobContext::version`](crate::JobContext::version). Storing the version takes one commit
+    /// [`FlowContext::version`](crate::flows::FlowContext::version). Storing the version takes one commit
     /// per run. A node with a lower version leaves the flow to other nodes. If no other node can
     /// run the flow, the flow halts.
     #[must_use]

@@ -26,7 +26,7 @@ use meshwork_protocol::store::jobs::serial_chunks::{
 };
 use tokio::sync::watch;
 
-use crate::handlers::steps::store::{StepStore, call_for_tenant};
+use crate::handlers::store::{StepStore, call_for_tenant};
 
 /// The state shared by all serial chunks of a node.
 struct SerialChunks {

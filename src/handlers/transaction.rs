@@ -46,7 +46,7 @@ use super::not_started::not_started;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct PgTransaction(pub(super) Arc<JobTransaction>);
+pub struct PgTransaction(pub(crate) Arc<JobTransaction>);
 
 impl Deref for PgTransaction {
     type Target = Client;
@@ -68,7 +68,7 @@ type BoxedHandler = Box<dyn FnOnce(Attempt) -> LocalBoxFuture<'static, AttemptEn
 /// Runs a handler in a transaction, and commits or rolls back according to its result. The timeout
 /// starts once the transaction has begun. If the node has lost its last connection since it took
 /// the job, the job is postponed. An at-most-once job cannot start again, so it waits instead.
-pub(super) async fn run(
+pub(crate) async fn run(
     attempt: Attempt,
     limit: Option<Duration>,
     handler: BoxedHandler,

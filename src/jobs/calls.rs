@@ -29,7 +29,7 @@ pub enum CallError {
     #[error(
         "the call gave up to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \
-         their handler instead, or send the message as a child with JobContext::start_children; \
+         their handler instead, or send the message as a child with FlowContext::start_children; \
          the message stays queued if it has an explicit id or a unique key, and is withdrawn otherwise"
     )]
     Deadlock(LimitTarget),

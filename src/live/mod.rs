@@ -20,4 +20,4 @@ pub use meshwork_protocol::output::entry::{OutputItem, Reset};
 pub use self::output::{OutputStream, OutputUpdate};
 pub use self::subscription::Subscription;
 pub use self::topic::Topic;
-pub use crate::handlers::steps::emit::Emitter;
+pub use crate::handlers::output::Emitter;

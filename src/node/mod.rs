@@ -16,6 +16,7 @@ pub mod control;
 mod diagnose;
 mod handle;
 mod lifecycle;
+mod runner;
 mod tasks;
 
 pub use builder::MeshBuilder;

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
-use meshwork_protocol::flow::Journal;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};
 use meshwork_protocol::store::StepRecord;
@@ -14,13 +13,13 @@ use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use tokio::sync::watch;
 
+use crate::flows::engine::attempt::conclude;
 use crate::handlers::asynchronous::JobHandler;
 use crate::handlers::blocking::BlockingHandler;
 use crate::handlers::context::JobContext;
 use crate::handlers::error::JobError;
 use crate::handlers::shutdown::ShutdownRequested;
-use crate::handlers::steps::attempt::conclude;
-use crate::handlers::steps::store::{StepStore, UnderTest};
+use crate::handlers::store::{StepStore, UnderTest};
 
 /// Returns a builder for a [`JobContext`] with which to unit-test a handler.
 ///
@@ -101,7 +100,7 @@ impl ContextBuilder {
         self
     }
 
-    /// Sets the [version](JobContext::version) with which the flow began. Defaults to 0.
+    /// Sets the [version](crate::flows::FlowContext::version) with which the flow began. Defaults to 0.
     pub fn version(mut self, version: u32) -> Self {
         self.flow.version = version;
         self
@@ -136,7 +135,7 @@ impl ContextBuilder {
         self
     }
 
-    /// Adds a [step](JobContext::step) that an earlier attempt has finished with `result`.
+    /// Adds a [step](crate::flows::FlowContext::step) that an earlier attempt has finished with `result`.
     ///
     /// # Panics
     /// Panics if `result` cannot be serialized as JSON.
@@ -147,7 +146,7 @@ impl ContextBuilder {
         self
     }
 
-    /// Adds a [sleep](JobContext::sleep) that is already over.
+    /// Adds a [sleep](crate::flows::FlowContext::sleep) that is already over.
     pub fn slept(mut self, name: &str) -> Self {
         self.flow.steps.push(StepRecord::new(name.into(), 1, 0, None, Some(0)));
         self
@@ -184,7 +183,7 @@ impl ContextBuilder {
             has_steps: false,
         };
         let extensions = self.extensions.with(StepStore::Test(Mutex::new(self.flow)));
-        next_run(&JobContext(attempt(job, node, &extensions, self.is_cancelled)))
+        JobContext(attempt(job, node, &extensions, self.is_cancelled))
     }
 }
 
@@ -214,8 +213,8 @@ pub(super) fn attempt(
 /// The job is serialized to JSON and back, and the other arguments are extracted from `cx`. No timeout
 /// applies, and a panic in the handler propagates to the test. See [`ContextBuilder`] for an example.
 ///
-/// The context keeps the handler's [steps](JobContext::step), so another call with the same context
-/// resumes after them. A [sleep](JobContext::sleep) snoozes the first call, and is over in the next.
+/// The context keeps a flow's [steps](crate::flows::FlowContext::step), so another call with the same context
+/// resumes after them. A [sleep](crate::flows::FlowContext::sleep) snoozes the first call, and is over in the next.
 ///
 /// # Errors
 /// Returns the handler's error, or the error of an argument that could not be extracted. Returns a
@@ -245,7 +244,9 @@ pub async fn run<J: Job, Args>(
 ) -> Result<J::Output, JobError> {
     let cx = next_run(cx);
     let returned = handler.call(as_stored(job)?, &cx).await;
-    if let Err(error) = &returned {
+    if let Err(error) = &returned
+        && cx.is_flow()
+    {
         conclude(&cx, error.clone().into_end(), RetryPolicy::default()).await;
     }
     returned
@@ -270,10 +271,7 @@ pub fn run_blocking<J: Job, Args>(
 
 /// Returns the context for another run of the handler, which has not reached any step yet.
 fn next_run(cx: &JobContext) -> JobContext {
-    let cx = JobContext(Attempt { steps: Arc::default(), ..cx.0.clone() });
-    let stored = cx.0.extensions.get::<StepStore>().and_then(|store| store.preset());
-    drop(cx.0.steps.get_or_init(|| Journal::new(stored.unwrap_or_default(), 0)));
-    cx
+    JobContext(Attempt { steps: Arc::default(), ..cx.0.clone() })
 }
 
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {

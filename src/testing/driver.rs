@@ -22,7 +22,7 @@ use meshwork_protocol::store::{
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
 
-use crate::handlers::steps::store::UnderTest;
+use crate::handlers::store::UnderTest;
 use crate::node::{Mesh, NodeRunners};
 use crate::testing::actors;
 use crate::testing::clock::SimulatedClock;

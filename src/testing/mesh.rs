@@ -21,7 +21,7 @@ use meshwork_protocol::store::{
 use tokio::sync::oneshot;
 
 use crate::client::Client;
-use crate::handlers::steps::store::{ReplaysEveryStep, StepStore};
+use crate::handlers::store::{ReplaysEveryStep, StepStore};
 use crate::jobs::outcome::Outcome;
 use crate::node::{Mesh, MeshBuilder, StartError};
 use crate::setup::config::Config;
@@ -103,7 +103,7 @@ pub struct Drained {
     pub snoozed: Vec<String>,
     /// The error messages of attempts whose jobs failed permanently, including panics.
     pub dead: Vec<String>,
-    /// The error messages of attempts whose flows have [halted](crate::JobContext::compensate).
+    /// The error messages of attempts whose flows have [halted](crate::flows::FlowContext::compensate).
     pub halted: Vec<String>,
 }
 

@@ -10,7 +10,7 @@ pub enum JobPart {
     Arguments,
     /// The result that the handler returned.
     Result,
-    /// The result of one of the job's [steps](crate::JobContext::step).
+    /// The result of one of the job's [steps](crate::flows::FlowContext::step).
     Step,
     /// The job's [metadata](crate::Enqueue::metadata). It is omitted from the response unless it is
     /// still an object of strings after redaction.

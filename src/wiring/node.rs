@@ -38,7 +38,7 @@ use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
 use crate::handlers::enqueuer::Enqueuer;
-use crate::handlers::steps::store::{NodeFlows, StepStore};
+use crate::handlers::store::{NodeFlows, StepStore};
 use crate::links::Links;
 use crate::setup::placement::Arbiters;
 use crate::wiring::durable::{self, DurableWiring};

@@ -197,19 +197,7 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
     };
     // Flush the output before the outcome is reported, even after a timeout or a panic.
     if let Some(output) = steps.output.get() {
-        Box::pin(output.finish(matches!(end, AttemptEnd::Succeeded(_)))).await;
-    }
-    // If the attempt timed out while a sleep was waiting for the flow's other steps, treat it as
-    // snoozed. A sleep must not consume an attempt.
-    if matches!(end, AttemptEnd::TimedOut { .. })
-        && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())
-    {
-        tracing::warn!(
-            runbook = "docs/runbook/jobs.md#dropped-branch",
-            "a flow timed out while one of its branches was in a sleep or a wait; its other \
-             branches begin again when it resumes",
-        );
-        end = snooze;
+        Box::pin(output.finish()).await;
     }
     let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
     if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } = &mut end
@@ -218,10 +206,7 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
     {
         *after = custom_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
     }
-    if let Some(mut flow) = steps.get() {
-        if matches!(end, AttemptEnd::TimedOut { .. }) {
-            flow.journal.failed_steps.blame_interrupted();
-        }
+    if let Some(flow) = steps.get() {
         flow.journal.meet_deadline(&mut end, &job, runner.retry_policy(), extensions.now_ms());
     }
     match end {

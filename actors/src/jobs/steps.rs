@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
-use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Shared};
 use meshwork_protocol::flow::polls::WaitPolls;
-use meshwork_protocol::flow::{Journal, Origin, OutsideAwaits};
+use meshwork_protocol::flow::{Journal, OutsideAwaits};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::{Saved, StoreResult};
@@ -25,13 +24,12 @@ pub type StepWrite = Shared<BoxFuture<'static, StoreResult<Saved>>>;
 /// if they cannot be decoded.
 pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
 
-/// The steps of an attempt. A job without steps never has a [`FlowState`].
+/// The steps of an attempt. Only a flow has a [`FlowState`].
 #[derive(Default)]
 pub struct Steps {
     flow: OnceLock<Box<Mutex<FlowState>>>,
-    /// The name of the handler's job type, and the attempt's timeout. The name may differ from the
-    /// one stored with the job.
-    pub handler: OnceLock<(&'static str, Option<Duration>)>,
+    /// The name of the handler's job type, which may differ from the one stored with the job.
+    pub handler: OnceLock<&'static str>,
     /// Set if the handler's result does not survive a round trip through JSON. Describes the
     /// difference.
     pub lossy_result: OnceLock<serde_json::Error>,
@@ -47,8 +45,6 @@ pub struct FlowState {
     pub journal: Journal,
     /// The wakers of the steps that are waiting, by step name.
     pub parked: HashMap<Arc<str>, Waker>,
-    /// Wakes the task that polls the handler.
-    pub supervisor: Option<Waker>,
     /// The step writes that may still be in flight.
     pub writes: Vec<StepWrite>,
     /// The write of the latest batch of notes.
@@ -60,14 +56,10 @@ pub struct FlowState {
     pub polls: WaitPolls,
     /// The mailbox source and the decode check of each wait whose signal could not be decoded.
     pub rejected: Vec<(MailSource, DecodeCheck)>,
-    /// The origin of the error that the handler has returned.
-    pub origin: Origin,
     /// The result of an attempt that was suspended or stopped. It overrides the handler's return
     /// value.
     pub verdict: Option<AttemptEnd>,
-    /// The result to report instead of a timeout.
-    pub on_timeout: Option<AttemptEnd>,
-    /// The result of the latest probe of a declared flow, whose engine probes the handler itself.
+    /// The result of the engine's latest probe of the handler.
     pub outside_awaits: Option<OutsideAwaits>,
     began: actix_rt::time::Instant,
 }
@@ -87,11 +79,6 @@ impl FlowState {
 }
 
 impl Steps {
-    /// Returns the timeout of the attempt.
-    pub fn limit(&self) -> Option<Duration> {
-        self.handler.get()?.1
-    }
-
     /// Locks the flow state, if the attempt has one.
     pub fn get(&self) -> Option<MutexGuard<'_, FlowState>> {
         self.flow.get().map(|flow| flow.lock().unwrap_or_else(PoisonError::into_inner))
@@ -103,15 +90,12 @@ impl Steps {
             Box::new(Mutex::new(FlowState {
                 journal: journal(),
                 parked: HashMap::new(),
-                supervisor: None,
                 writes: Vec::new(),
                 notes: None,
                 hints: None,
                 polls: WaitPolls::default(),
                 rejected: Vec::new(),
-                origin: Origin::Unknown,
                 verdict: None,
-                on_timeout: None,
                 outside_awaits: None,
                 began: actix_rt::time::Instant::now(),
             }))

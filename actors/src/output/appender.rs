@@ -127,10 +127,7 @@ impl AttemptOutput {
 
     /// Stores the remaining output after the handler has finished. Errors are ignored, because the
     /// attempt's result then cannot be stored either.
-    pub async fn finish(self: &Arc<Self>, has_succeeded: bool) {
-        if has_succeeded {
-            self.change(OutputWriter::succeed);
-        }
+    pub async fn finish(self: &Arc<Self>) {
         _ = self.flush().await;
     }
 

@@ -51,7 +51,7 @@ pub enum EnqueueError {
     /// itself.
     #[error(
         "the job would be dropped as a duplicate, because the flow that enqueues it holds its unique \
-         key; use JobContext::continue_with to begin a new run under that key"
+         key; use FlowContext::continue_with to begin a new run under that key"
     )]
     OwnUniqueKey,
     /// The limit key is empty, longer than 256 bytes, or has a control character.

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use super::checks::checked_job;
 use super::enqueue::{EnqueueError, Job};
 
-/// A typed event that a job can wait for, with `JobContext::receive`.
+/// A typed event that a job can wait for, with `FlowContext::receive`.
 ///
 /// The value is stored as JSON, of at most 64 KiB.
 pub trait Signal: Serialize + DeserializeOwned + 'static {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
 use crate::job::encoding::Suspension;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedMap;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
@@ -69,10 +69,8 @@ pub(super) enum BranchState {
 #[derive(Debug)]
 pub(super) struct Branch {
     pub(super) state: BranchState,
-    /// The enclosing steps.
-    pub(super) within: Vec<Arc<str>>,
-    /// Whether a nested step was blocked. This step's result must then not be stored.
-    pub(super) is_spoiled: bool,
+    /// Whether the step's work has made a mistake. Its result must then not be stored.
+    is_spoiled: bool,
     /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
     pub(super) event_ms: Option<u64>,
     pub(super) expected: Expected,
@@ -87,8 +85,8 @@ pub(super) struct Branch {
     /// Whether the wait has [skipped](Branches::line_up) polling the store. Until it polls, its
     /// signal might fail to wake the flow from a suspension.
     owes_poll: bool,
-    /// Whether this is a sleep in a race, which keeps the flow in memory.
-    is_racing: bool,
+    /// Whether the flow cannot be suspended during this pause.
+    stays_in_memory: bool,
     /// When the step was last reached, parked or woken.
     since: Instant,
     length: Duration,
@@ -165,17 +163,10 @@ impl Branches {
         }
     }
 
-    pub(super) fn add(
-        &mut self,
-        now: Instant,
-        name: &str,
-        state: BranchState,
-        within: Vec<Arc<str>>,
-    ) {
+    pub(super) fn add(&mut self, now: Instant, name: &str, state: BranchState) {
         let (sources, length) = (Vec::new(), Duration::ZERO);
         let branch = Branch {
             state,
-            within,
             is_spoiled: false,
             event_ms: None,
             expected: Expected::default(),
@@ -184,7 +175,7 @@ impl Branches {
             sources,
             is_hinted: false,
             owes_poll: false,
-            is_racing: false,
+            stays_in_memory: false,
             since: now,
             length,
         };
@@ -202,10 +193,6 @@ impl Branches {
         self.moves
     }
 
-    pub(super) fn within(&self, name: &str) -> Vec<Arc<str>> {
-        self.all.get(name).map(|it| it.within.clone()).unwrap_or_default()
-    }
-
     /// Returns `true` if the step has to wait until it is released or woken.
     pub fn is_parked(&self, name: &str) -> bool {
         self.all.get(name).is_some_and(|it| it.state != BranchState::Working)
@@ -216,21 +203,17 @@ impl Branches {
         self.all.get(name).is_some_and(|it| it.state == BranchState::Working)
     }
 
-    /// Returns `true` if the step must not finish, because a step inside it was blocked or refused.
+    /// Returns `true` if the step must not finish, because its work has made a mistake.
     pub fn is_spoiled(&self, name: &str) -> bool {
         self.all.get(name).is_some_and(|it| it.is_spoiled)
     }
 
-    /// Prevents these steps from finishing.
-    pub fn spoil(&mut self, steps: Vec<Arc<str>>) {
-        for step in steps {
-            self.all.entry(step).and_modify(|it| it.is_spoiled = true);
-        }
+    pub(super) fn spoil(&mut self, name: &str) {
+        self.all.get_mut(name).into_iter().for_each(|it| it.is_spoiled = true);
     }
 
     /// Parks a step for the rest of the attempt.
     pub fn block(&mut self, name: &str) {
-        self.spoil(self.within(name));
         self.all.get_mut(name).into_iter().for_each(|it| it.state = BranchState::Blocked);
     }
 
@@ -271,9 +254,15 @@ impl Branches {
         self.reopened_wait = Some(name.into());
     }
 
-    pub(super) fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
+    pub(super) fn wait(
+        &mut self,
+        now: Instant,
+        name: &str,
+        length: Duration,
+        stays_in_memory: bool,
+    ) {
         if let Some(branch) = self.all.get_mut(name) {
-            branch.is_racing = is_racing;
+            branch.stays_in_memory = stays_in_memory;
             (branch.state, branch.since, branch.length) = (BranchState::Waiting, now, length);
         }
     }
@@ -295,7 +284,7 @@ impl Branches {
     /// lost.
     pub fn time_until_wake(&self, now: Instant, polls: bool) -> Option<Duration> {
         let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
-        let live = self.waiting().filter(|(_, it)| it.is_racing || missed.is_none());
+        let live = self.waiting().filter(|(_, it)| it.stays_in_memory || missed.is_none());
         let missed = missed.filter(|_| self.reopened_wait.is_none());
         let heads = self.heads();
         live.map(|(_, it)| it.time_until_wake(now, polls, &heads)).chain(missed).min()
@@ -306,7 +295,7 @@ impl Branches {
     pub fn wake_due(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
         let has_caught_up = self.first_missed().is_none();
         self.wake_if(now, |it, heads| {
-            (has_caught_up || it.is_racing) && it.time_until_wake(now, polls, heads).is_zero()
+            (has_caught_up || it.stays_in_memory) && it.time_until_wake(now, polls, heads).is_zero()
         })
     }
 
@@ -421,41 +410,20 @@ impl Branches {
         Some(BranchAction::Release(released))
     }
 
-    /// Returns `true` if the handler has active steps and none is working. A step that encloses
-    /// another active step does not count as working.
+    /// Returns `true` if the handler has active steps and none is working.
     pub fn is_idle(&self) -> bool {
-        let enclosing: SortedSet<_> = self.all.values().flat_map(|it| &it.within).collect();
-        let works = |(name, it): (_, &Branch)| match it.state {
-            BranchState::Working => !enclosing.contains(name),
-            BranchState::Waiting => {
-                it.is_racing && !it.within.iter().any(|race| self.is_spoiled(race))
-            }
+        let works = |it: &Branch| match it.state {
+            BranchState::Working => true,
+            BranchState::Waiting => it.stays_in_memory,
             BranchState::Queued(_) | BranchState::Expecting | BranchState::Blocked => false,
         };
-        !self.all.is_empty() && !self.all.iter().any(works)
+        !self.all.is_empty() && !self.all.values().any(works)
     }
 
-    /// Returns `true` if a timeout should suspend the flow instead of failing it. That is the case
-    /// if any branch sleeps, or all branches wait.
-    pub(super) fn outlasts_timeout(&self) -> bool {
-        self.waiting().any(|(_, it)| it.sources.is_empty() && !it.is_racing)
-            || (self.waiting().next().is_some() && self.is_idle())
-    }
-
-    /// Returns how much longer an idle flow should stay in memory. `limit` is the attempt's
-    /// timeout.
-    ///
-    /// Staying to reduce latency is allowed only during a small first part of that timeout. Staying
-    /// for futures outside the flow's steps is allowed only during the first half.
-    pub(super) fn idle_timeout(
-        &self,
-        now: Instant,
-        outside_awaits: OutsideAwaits,
-        limit: Option<Duration>,
-    ) -> Duration {
+    /// Returns how much longer an idle flow should stay in memory.
+    pub(super) fn idle_timeout(&self, now: Instant, outside_awaits: OutsideAwaits) -> Duration {
         let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
-        let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
-        let has_time = now.saturating_since(Instant::ZERO) + RESIDENCY <= run_max;
+        let has_time = now.saturating_since(Instant::ZERO) + RESIDENCY <= RESIDENT_RUN_MAX;
         let idle_timeout = match outside_awaits {
             OutsideAwaits::Present => SUSPEND_GRACE,
             OutsideAwaits::Hidden => HIDDEN_GRACE,
@@ -464,16 +432,7 @@ impl Branches {
             }
             OutsideAwaits::Absent => Duration::ZERO,
         };
-        let left = limit.unwrap_or(Duration::MAX) / 2;
-        let left = left.saturating_sub(now.saturating_since(Instant::ZERO));
-        idle_timeout.saturating_sub(now.saturating_since(self.moved_at)).min(left)
-    }
-
-    /// Returns `true` if the attempt's timeout `limit` has cut short the grace period of a branch
-    /// that awaits something outside a step. The flow should then resume immediately, with a fresh
-    /// timeout.
-    pub(super) fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
-        self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
+        idle_timeout.saturating_sub(now.saturating_since(self.moved_at))
     }
 
     /// If a step is waiting for its next try, returns the error of its last try. The suspended flow
@@ -512,7 +471,7 @@ mod tests {
     fn line(is_resumed: bool) -> Branches {
         let (mut branches, sources) = (Branches::new(), [MailSource("signal go".into())]);
         for name in ["z", "a", "b"] {
-            branches.add(NOW, name, BranchState::Working, Vec::new());
+            branches.add(NOW, name, BranchState::Working);
             if !(is_resumed && branches.line_up(name, &sources)) {
                 branches.poll(name, &sources);
             }

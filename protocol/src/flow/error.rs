@@ -20,9 +20,13 @@ pub enum StepError {
          loop add the index to the name"
     )]
     Duplicate(String),
-    /// An earlier run of the step in this attempt may have been stored.
-    #[error("the step `{0}` may have been stored already, so only the next attempt can resume it")]
-    InDoubt(String),
+    /// Version 0.1 has stored other steps from inside this one, whose work would repeat them.
+    #[error(
+        "the step `{0}` would repeat the work of the steps that are stored inside it, as version 0.1 \
+         of meshwork allowed; request those steps directly under their stored names and retry the \
+         flow, or rewind the flow to this step"
+    )]
+    Nested(String),
     /// The job has the maximum number of steps.
     #[error(
         "the step `{0}` exceeds the limit of {STEPS_MAX} steps per job; use larger steps, or \

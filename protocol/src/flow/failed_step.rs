@@ -15,7 +15,7 @@ use crate::store::jobs::attempts::AttemptRecord;
 const TARGET: &str = "meshwork::failed_step";
 /// The number of earlier unfinished steps whose run times are kept. A handler may clean up first,
 /// and then return an earlier step's error.
-const SETTLED_MAX: usize = 16;
+const UNFINISHED_MAX: usize = 16;
 
 /// The step at which an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -52,32 +52,21 @@ impl FailedStep {
 pub struct FailedStepTracker {
     /// The steps whose work has ended without a result.
     pub(super) unfinished: Vec<FailedStep>,
-    /// The length of `unfinished` when the handler last reached or passed a step.
-    settled: usize,
     failed_step: Option<FailedStep>,
 }
 
 impl FailedStepTracker {
-    /// Notes that the handler has made progress, which shows that earlier work was not interrupted.
+    /// Notes that the handler has made progress, and forgets the oldest unfinished steps.
     pub(super) fn note_progress(&mut self) {
-        self.unfinished.drain(..self.unfinished.len().saturating_sub(SETTLED_MAX));
-        self.settled = self.unfinished.len();
+        self.unfinished.drain(..self.unfinished.len().saturating_sub(UNFINISHED_MAX));
     }
 
     /// Records `step` as the failed step, unless one is already recorded.
     pub fn blame(&mut self, step: &str) {
-        if self.failed_step.is_none() && !step.is_empty() {
+        if self.failed_step.is_none() {
             let work = self.unfinished.iter().rfind(|it| *it.step == *step);
             self.failed_step =
                 Some(FailedStep { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
-        }
-    }
-
-    /// Blames the innermost step that a panic or a timeout has interrupted, which is the one
-    /// dropped first.
-    pub fn blame_interrupted(&mut self) {
-        if self.failed_step.is_none() {
-            self.failed_step = self.unfinished.get(self.settled).cloned();
         }
     }
 

@@ -16,8 +16,6 @@ pub const REPLAYING: &str = "replaying after a step";
 pub struct Idle {
     /// Whether the handler awaits futures outside its steps.
     pub outside_awaits: OutsideAwaits,
-    /// The timeout of the attempt.
-    pub limit: Option<Duration>,
     /// Whether the job is cancelled, or its node is shutting down.
     pub is_stopping: bool,
     /// Whether the flow gets hints when a signal or a child's outcome arrives.
@@ -41,7 +39,7 @@ pub struct ResidencyPlan {
 impl Branches {
     /// Returns the plan for keeping an idle flow in memory, or `None` if it is suspended at once.
     pub fn stay(&self, now: Instant, idle: Idle) -> Option<ResidencyPlan> {
-        let timeout = self.idle_timeout(now, idle.outside_awaits, idle.limit);
+        let timeout = self.idle_timeout(now, idle.outside_awaits);
         (!idle.is_stopping && !timeout.is_zero()).then_some(ResidencyPlan {
             timeout,
             slot_timeout: match idle.outside_awaits {
@@ -56,46 +54,27 @@ impl Branches {
         })
     }
 
-    /// Returns the attempt outcome that suspends the flow, and whether the suspension drops futures
-    /// outside steps.
+    /// Returns the attempt outcome that suspends the flow, and whether the suspension drops a branch
+    /// that awaits something outside a step.
     ///
-    /// Delays count from `store_now`, which differs from `now` if a test has stopped the store's clock.
-    pub fn suspend(
-        &self,
-        now: Instant,
-        store_now: Instant,
-        idle: Idle,
-    ) -> (AttemptEnd, OutsideAwaits) {
-        let is_cut_short = idle.is_stopping || self.is_out_of_time(now, idle.limit);
-        if !self.is_idle() || (is_cut_short && idle.outside_awaits != OutsideAwaits::Absent) {
+    /// Delays count from `store_now`, which differs from the journal's clock if a test has stopped
+    /// the store's clock.
+    pub fn suspend(&self, store_now: Instant, idle: Idle) -> (AttemptEnd, bool) {
+        // A flow does all its work in steps, so a join that hides its branches should lose nothing.
+        let drops_branch = idle.outside_awaits == OutsideAwaits::Present;
+        if !self.is_idle() || (idle.is_stopping && drops_branch) {
             // A branch could still make progress, so make the flow due again at once.
-            return (at_once("waiting for a slot"), OutsideAwaits::Absent);
+            return (at_once("waiting for a slot"), false);
         }
-        let (reason, delay) = self.suspension(store_now).unwrap_or_default();
-        let remark = match idle.outside_awaits {
-            OutsideAwaits::Absent => "",
-            OutsideAwaits::Hidden => "; anything that its join awaited outside a step was dropped",
-            OutsideAwaits::Present => {
-                "; a branch that awaited something outside a step was dropped"
-            }
-        };
+        let (mut reason, delay) = self.suspension(store_now).unwrap_or_default();
+        if drops_branch {
+            reason += "; a branch that awaited something outside a step was dropped";
+        }
         let end = match self.failed_try() {
             Some(error) => AttemptEnd::NotStarted { error, delay },
-            None => AttemptEnd::Snoozed { reason: reason + remark, delay },
+            None => AttemptEnd::Snoozed { reason, delay },
         };
-        (end, idle.outside_awaits)
-    }
-
-    /// Converts a timeout after `limit` into a suspension, if any branch sleeps or all branches
-    /// wait.
-    pub fn on_timeout(&self, store_now: Instant, limit: Duration) -> Option<AttemptEnd> {
-        if self.expecting().any(|(_, it)| !it.expected.is_late) {
-            return Some(at_once("catching up with missed events"));
-        }
-        let (reason, delay) = self.suspension(store_now).filter(|_| self.outlasts_timeout())?;
-        // Cap the delay, so that the branch that the timeout interrupted does not have to wait for
-        // the end of a long sleep.
-        Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) })
+        (end, drops_branch)
     }
 }
 

@@ -4,19 +4,17 @@
 //! check the limits on steps without querying the store.
 
 pub(super) mod continuing;
-mod declared;
-mod declared_state;
 mod ending;
-mod inference;
-pub(super) mod inference_state;
+mod exact;
+mod failures;
+mod obstacles;
+mod requests;
 pub(super) mod tries;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::declared_state::{Declared, FailedWork};
-use self::inference_state::Inference;
 use super::bounds::{NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
 use super::error::StepError;
@@ -67,9 +65,8 @@ pub enum StepKind {
 pub enum StepLookup {
     /// The step has this result. A sleep's result is empty.
     Result(Arc<str>),
-    /// The step has failed. Unless the flow is declared, a number identifies the failure as the
-    /// [origin](super::Origin) of an error.
-    Failure(StepFailure, Option<usize>),
+    /// The step has failed.
+    Failure(StepFailure),
     /// The sleep is stored, and has this much time left.
     Sleep(Duration),
     /// The step has to run.
@@ -114,9 +111,6 @@ pub enum Fault {
 pub struct Blame {
     /// The kind of the error, unless it is a business failure.
     pub fault: Option<Fault>,
-    /// Whether all causes were replayed from earlier attempts. If so, the flow should retry them
-    /// immediately, without using up an attempt.
-    pub is_stale: bool,
     /// The waits whose signals did not decode, each with its answer.
     signals: Vec<(Arc<str>, Arc<str>)>,
 }
@@ -151,10 +145,17 @@ enum JournalEntry {
     Stored(StepRecord, usize),
     /// This attempt is running the step, and has reserved this many bytes for its result.
     Running(usize),
-    /// This attempt has sent the step to the store, and does not know whether it was stored.
-    InDoubt,
+    /// This attempt has sent the step to the store.
+    Sent,
     /// The handler has received the step's result in this attempt.
     Passed,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FailedWork {
+    Step,
+    /// A child whose outcome a wait has read.
+    Child,
 }
 
 /// The steps of a job, as one attempt knows them.
@@ -186,11 +187,15 @@ pub struct Journal {
     /// could not decode the flow have stored these steps.
     undecodable_deadlines: Vec<Arc<str>>,
     unsent: UnsentNotes,
-    /// Set for a declared flow, which does not use `inference`.
-    declared: Option<Declared>,
-    /// See [`StoredFlow::is_declared`].
-    was_declared: bool,
-    inference: Inference,
+    /// The names that the handler has asked for.
+    asked: SortedSet<Arc<str>>,
+    /// The failures after which the handler has requested no further step.
+    last_failures: Vec<(Arc<str>, FailedWork)>,
+    /// The waits whose signals no node has decoded, each with its answer.
+    malformed: Vec<(Arc<str>, Arc<str>)>,
+    /// The number of notes that have to be stored even if no further step begins.
+    lasting_notes: usize,
+    replays_every_step: bool,
     stop: Option<FlowStop>,
     /// Whether an awaited event might have happened before this attempt began. The events of later
     /// waits might then have happened already too.
@@ -226,10 +231,12 @@ impl Journal {
             is_behind: false,
             unseen: SortedSet::new(),
             undecodable_deadlines: Vec::new(),
-            unsent: UnsentNotes::after(&flow.steps),
-            declared: None,
-            was_declared: flow.is_declared,
-            inference: Inference::new(&history),
+            unsent: UnsentNotes::after(&flow.steps, &history),
+            asked: SortedSet::new(),
+            last_failures: Vec::new(),
+            malformed: Vec::new(),
+            lasting_notes: 0,
+            replays_every_step: false,
             stop: flow.is_cancelled.then_some(FlowStop::Cancelled),
             has_compensations: flow.has_compensations,
             has_new_version: false,
@@ -270,26 +277,6 @@ impl Journal {
         self.steps.contains_key(name) || self.history.failures.contains_key(name)
     }
 
-    /// Returns the reason if the flow is too new for this node, whose handler has this `version`.
-    pub fn is_too_new(&self, version: u32) -> Option<String> {
-        if self.history.is_unreadable {
-            return Some("a newer release of meshwork has run this flow; upgrade this node".into());
-        }
-        if self.was_declared && !self.is_declared() {
-            return Some(
-                "a handler that takes a FlowContext has run this flow, but this node's handler does \
-                 not take one; deploy the converted handler".into(),
-            );
-        }
-        (self.version > version).then(|| {
-            format!(
-                "the flow began with version {} of its handler, but this node has version \
-                 {version}; deploy the newer version",
-                self.version
-            )
-        })
-    }
-
     fn rank(&self, step: &StepRecord, position: usize) -> Option<u64> {
         let noted = self.history.ranks.get(&step.name).copied();
         noted.or(step.result.as_ref().map(|_| UNNOTED + position as u64))
@@ -297,33 +284,19 @@ impl Journal {
 
     // The lifecycle of a step.
 
-    /// Notes that the handler has reached a step nested in the steps `within`. If `is_ordered` is
-    /// set, the step may be [parked](Branches::is_parked) until earlier steps are replayed.
+    /// Notes that the handler has reached a step, which is [parked](Branches::is_parked) until
+    /// earlier steps are replayed.
     ///
     /// # Errors
-    /// Returns a [`StepError`] if the name is invalid or already used.
-    pub fn enter(
-        &mut self,
-        now: Instant,
-        name: &str,
-        kind: StepKind,
-        within: Vec<Arc<str>>,
-        is_ordered: bool,
-    ) -> Result<(), StepError> {
-        if !self.is_declared() {
-            self.observe_step(name, kind, &within);
-        }
+    /// Returns a [`StepError`] if the name is invalid.
+    pub fn enter(&mut self, now: Instant, name: &str, kind: StepKind) -> Result<(), StepError> {
         self.failed_steps.note_progress();
         if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
         }
         let failure = self.history.failures.get(name).and_then(|all| all.front());
         let (rank, position) = match (failure, self.steps.get(name)) {
-            _ if self.branches.all.contains_key(name) => {
-                return Err(StepError::Duplicate(name.into()));
-            }
             (Some(failure), _) => (failure.rank, Some(failure.position)),
-            (_, Some(JournalEntry::Passed)) => return Err(StepError::Duplicate(name.into())),
             (_, Some(JournalEntry::Stored(step, position))) => {
                 // This wait is unanswered, and other steps were stored after it. Store the replay
                 // order explicitly, or else the wait's answer would be replayed before the results
@@ -339,25 +312,16 @@ impl Journal {
                 };
                 (self.rank(step, *position).unwrap_or(unnoted), Some(*position))
             }
-            // This step encloses other steps, whose events might have happened while the flow was
-            // not running.
-            _ if self.history.enclosures.contains_key(name) => (ELAPSED, None),
             _ => (self.history.ranks.get(name).copied().unwrap_or(NEW), None),
         };
         if std::mem::take(&mut self.has_new_version) {
             self.unsent.push(Note::Version(self.version));
         }
-        for outer in within.iter().filter(|_| position.is_none()) {
-            if self.history.enclosures.insert(outer.clone(), 0).is_none() {
-                self.unsent.push(Note::Encloses(outer.clone()));
-            }
-        }
         self.frontier.take_if(|last| Some(*last) == position);
         let is_next = self.unreplayed.first().copied().unwrap_or(NEW) == rank
             && (rank != NEW || (self.frontier.is_none() && self.branches.expecting().count() == 0));
-        let state =
-            if is_next || !is_ordered { BranchState::Working } else { BranchState::Queued(rank) };
-        self.branches.add(now, name, state, within);
+        let state = if is_next { BranchState::Working } else { BranchState::Queued(rank) };
+        self.branches.add(now, name, state);
         self.unseen.extend((kind == StepKind::Wait).then(|| Arc::<str>::from(name)));
         Ok(())
     }
@@ -415,15 +379,16 @@ impl Journal {
     ) -> Result<StepLookup, StepError> {
         if let Some(stored) = self.history.failures.get_mut(name).and_then(VecDeque::pop_front) {
             self.unreplayed.remove(&stored.rank);
-            let observed_failure =
-                (!self.is_declared()).then(|| self.observe_replayed(name, &stored));
             self.add_last_failure(name, FailedWork::Step);
-            return Ok(StepLookup::Failure(stored.failure, observed_failure));
+            return Ok(StepLookup::Failure(stored.failure));
         }
         let (step, rank) = match self.steps.get(name) {
             Some(JournalEntry::Stored(step, position)) => (step, self.rank(step, *position)),
-            Some(_) => return Err(StepError::InDoubt(name.into())),
+            Some(_) => return Err(StepError::Duplicate(name.into())),
             None if kind == StepKind::Continue => return Ok(StepLookup::New),
+            None if self.history.enclosures.contains_key(name) => {
+                return Err(StepError::Nested(name.into()));
+            }
             None if self.steps.len() >= STEPS_MAX => return Err(StepError::TooMany(name.into())),
             None if self.unsent.bytes > NOTES_BYTES_MAX => {
                 return Err(StepError::TooManyNotes(name.into()));
@@ -460,10 +425,8 @@ impl Journal {
     /// Returns `true` if a step may begin. Otherwise the flow has a reason to [stop](Self::stopped).
     pub fn admits(&mut self, name: &str, kind: StepKind, it: Circumstances) -> bool {
         let is_late = self.is_late(self.event_ms(name).unwrap_or(it.unix_ms));
-        let is_inside = !self.branches.within(name).is_empty();
         let is_work = matches!(kind, StepKind::Work | StepKind::Undoable);
-        self.check_replay(is_work);
-        if it.is_draining && is_work && !is_inside {
+        if it.is_draining && is_work {
             // This branch is not done, so the run cannot end in this attempt.
             self.stop(FlowStop::Postponed);
         }
@@ -482,8 +445,6 @@ impl Journal {
             // Allow work while the run is ending, because a branch may have received a signal that
             // it still has to act on.
             Some(FlowStop::Continue(_)) if is_work => true,
-            // Allow only nested steps, so that an enclosing step that has begun can finish.
-            Some(FlowStop::Draining | FlowStop::Continue(_) | FlowStop::Postponed) => is_inside,
             Some(_) => false,
         }
     }
@@ -542,28 +503,28 @@ impl Journal {
     /// Notes that a step is about to be sent to the store. It cannot run again in this attempt,
     /// because the store may keep the first result.
     pub fn sending(&mut self, name: &str, kind: StepKind) {
-        self.steps.insert(name.into(), JournalEntry::InDoubt);
+        self.steps.insert(name.into(), JournalEntry::Sent);
         self.has_compensations |= matches!(kind, StepKind::Undoable | StepKind::Compensation);
         self.history.unfinished.remove(name);
         self.history.interrupted.remove(name);
     }
 
-    /// Parks a sleep or a wait for at most `length`. If `is_racing` is set, the flow stays in
-    /// memory.
-    pub fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
+    /// Parks a sleep or a wait for at most `length`. If `stays_in_memory` is set, the flow is not
+    /// suspended meanwhile.
+    pub fn wait(&mut self, now: Instant, name: &str, length: Duration, stays_in_memory: bool) {
         self.history.ranks.remove(name);
-        self.branches.wait(now, name, length, is_racing);
+        self.branches.wait(now, name, length, stays_in_memory);
     }
 
     /// Notes that the handler gets the result of a step.
     pub fn pass(&mut self, name: &str) {
         self.failed_steps.note_progress();
         self.unseen.remove(name);
-        let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
+        let is_concurrent = self.branches.all.len() > 1;
         if !self.history.ranks.contains_key(name) {
             // If another node could not decode this wait's signal, store the note before any new
             // work. The note shows that the signal was accepted, so no node discards it.
-            let is_disputed = self.is_declared() && self.history.rejected.contains(name);
+            let is_disputed = self.history.rejected.contains(name);
             self.unsent.pass(name.into(), is_concurrent || is_disputed);
         }
         let entry = self.steps.insert(name.into(), JournalEntry::Passed);
@@ -579,13 +540,13 @@ impl Journal {
         }
     }
 
-    /// Records the end time and duration of the work that has just [failed](Self::fail).
+    /// Records the end time and duration of the work that has just [failed](super::AfterTry::Fail).
     pub fn time_failure(&mut self, ended_ms: u64, ran_ms: u64) {
         self.unsent.time_failure(WorkTime { ended_ms, ran_ms });
     }
 
-    /// Records that the handler has left a step. If the step was never sent to the store, its name
-    /// can be used again.
+    /// Records that the handler has left a step. If the step was never sent to the store, it no
+    /// longer counts towards the limits.
     pub fn leave(&mut self, now: Instant, name: &str) {
         self.branches.remove(now, name);
         if let Some(&JournalEntry::Running(reserved)) = self.steps.get(name) {
@@ -602,6 +563,16 @@ impl Journal {
             (Some(FlowStop::Fault(known, _)), FlowStop::Fault(new, _)) if known >= new => {}
             _ => self.stop = self.stop.take().max(Some(stop)),
         }
+    }
+
+    /// Stops the flow for a mistake. If the work of a `step` has made the mistake, that step cannot
+    /// finish.
+    pub fn refuse(&mut self, step: Option<&str>, mistake: String) {
+        if let Some(step) = step {
+            self.failed_steps.blame(step);
+            self.branches.spoil(step);
+        }
+        self.stop(FlowStop::Fault(Fault::Mistake, mistake));
     }
 
     /// Returns `true` if a [`Fault`] has stopped the flow.

@@ -1,6 +1,6 @@
 //! The rules by which one attempt of a flow replays, runs, suspends and ends.
 //!
-//! A *flow* is a job whose handler has steps. Each attempt runs the handler from its beginning, and its
+//! A *flow* is a job whose handler takes a `FlowContext`. Each attempt runs the handler from its beginning, and its
 //! [`Journal`] makes that look as if the handler had stayed in memory:
 //!
 //! - Results and handled failures are replayed in the order in which the handler first got them. No
@@ -8,8 +8,9 @@
 //! - Events that happened during a suspension reach the handler in their order (`missed.rs`).
 //! - Before new work begins, everything that led to it is stored (`notes.rs`).
 //! - A step retries itself (`journal/tries.rs`), and its final failure stands until an operator
-//!   reopens it (`journal/declared.rs`). The deprecated steps of `JobContext` are instead retried
-//!   with their job (`journal/inference.rs`).
+//!   reopens it (`journal/failures.rs`).
+//! - A step that the handler drops is accounted for in every replay (`journal/requests.rs`).
+//! - A journal that the handler cannot replay halts the flow (`journal/obstacles.rs`).
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
 //!   steps (`idle.rs`).
 //!
@@ -39,8 +40,6 @@ pub use self::branches::{BranchAction, Branches, OutsideAwaits};
 pub use self::error::StepError;
 pub use self::idle::{Idle, REPLAYING, ResidencyPlan};
 pub use self::journal::continuing::CONTINUE_STEP;
-pub use self::journal::inference_state::Origin;
-pub(crate) use self::journal::inference_state::UnrepeatedItems;
 pub use self::journal::tries::{AfterTry, RetryRule};
 pub use self::journal::{
     Blame, Circumstances, DEADLINE_STEP, Fault, FlowStop, Journal, StepKind, StepLookup,

@@ -85,13 +85,12 @@ pub(super) enum Note {
     Failed {
         step: Arc<str>,
         failure: StepFailure,
-        is_mistake: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         work: Option<WorkTime>,
     },
     /// The handler started the work of `step` after it observed the failure of the step `after`.
     Followed { after: Arc<str>, step: Arc<str> },
-    /// The first step inside this one is about to begin.
+    /// The first step inside this one is about to begin. Only version 0.1 has written this note.
     Encloses(Arc<str>),
     /// The signal of this wait did not decode when the handler first got it.
     Rejected(Arc<str>),
@@ -100,16 +99,17 @@ pub(super) enum Note {
     /// The result of this step is deleted. If the step is a wait whose answer did not decode,
     /// `malformed` holds that answer.
     Reopened { step: Arc<str>, malformed: Option<Arc<str>> },
-    /// The signal of this wait did not decode, and that ended an attempt.
+    /// The signal of this wait did not decode, and that ended an attempt. Only version 0.1 has
+    /// written this note, and it has no effect.
     Unhandled(Arc<str>),
-    /// An attempt has failed, and counted towards the job's maximum number of attempts.
+    /// An attempt has failed. Only version 0.1 has written this note, and it has no effect.
     AttemptFailed,
     /// The work of a step with a compensation is about to begin.
     Began(Arc<str>),
     /// The work of a step with a compensation has returned an error, so it needs no compensation.
     Aborted(Arc<str>),
-    /// The flow is a declared flow from this batch on. Any earlier batches were written while its
-    /// handler still took a `JobContext`.
+    /// The handler takes a `FlowContext` from this batch on. Version 0.1 wrote any earlier batches
+    /// for the steps of a `JobContext`, which could nest and reuse their names.
     Declared,
     /// The handler has dropped this sleep or wait, which is deleted.
     Withdrawn(Arc<str>),
@@ -123,10 +123,7 @@ pub(super) struct StoredFailure {
     /// The position, among the job's steps, of the batch of notes that holds the failure.
     pub(super) position: usize,
     pub(super) failure: StepFailure,
-    pub(super) is_mistake: bool,
     work: Option<WorkTime>,
-    /// Whether an attempt has failed since this failure was noted.
-    pub(super) is_stale: bool,
 }
 
 /// The state that results from applying all stored notes.
@@ -141,20 +138,22 @@ pub(super) struct NoteHistory {
     /// For each enclosing step, the first position at which its nested steps are stored.
     pub(super) enclosures: SortedMap<Arc<str>, usize>,
     pub(super) rejected: SortedSet<Arc<str>>,
-    /// The position of the last `Unhandled` note of each wait.
-    pub(super) unhandled: SortedMap<Arc<str>, usize>,
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
     pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
-    /// The undoable steps of a declared flow whose latest try began, but stored neither a result
+    /// The undoable steps whose latest try began, but stored neither a result
     /// nor a failure.
     pub(super) interrupted: SortedSet<Arc<str>>,
     /// The latest backoff of each step that has had one.
     pub(super) backoffs: SortedMap<Arc<str>, StoredBackoff>,
-    /// The failures with which a declared flow died or halted. They are not replayed, but users
+    /// The failures with which the flow died or halted. They are not replayed, but users
     /// still see them in the list of steps until those steps have run again.
     reopened: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
-    pub(super) is_declared: bool,
+    /// Whether the notes include [`Note::Declared`].
+    is_declared: bool,
+    /// A step of a `JobContext` that has more than one result or failure. A handler can request a
+    /// name only once, so it would take the first of them for the last.
+    pub(super) reused_name: Option<Arc<str>>,
     /// Whether a batch has a form that this release does not know.
     pub(super) is_unreadable: bool,
 }
@@ -190,6 +189,12 @@ impl NoteHistory {
         }
         history.unfinished.retain(|_, positions| !positions.is_empty());
         history.interrupted.retain(|step| history.unfinished.contains_key(step));
+        if !history.is_declared {
+            let is_reused = |(name, failures): &(&Arc<str>, &VecDeque<_>)| {
+                failures.len() > 1 || steps.iter().any(|it| it.name == **name)
+            };
+            history.reused_name = history.failures.iter().find(is_reused).map(|it| it.0.clone());
+        }
         history
     }
 
@@ -203,13 +208,12 @@ impl NoteHistory {
 
     fn apply(&mut self, note: Note, rank: u64, position: usize) {
         match note {
-            Note::Version(_) => {}
+            Note::Version(_) | Note::Unhandled(_) | Note::AttemptFailed => {}
             Note::Declared => self.is_declared = true,
             Note::Withdrawn(step) => _ = self.ranks.remove(&step),
             Note::Passed(step) => _ = self.ranks.insert(step, rank),
-            Note::Failed { step, failure, is_mistake, work } => {
-                let failure =
-                    StoredFailure { rank, position, failure, is_mistake, work, is_stale: false };
+            Note::Failed { step, failure, work } => {
+                let failure = StoredFailure { rank, position, failure, work };
                 self.supersede(&step);
                 self.failures.entry(step).or_default().push_back(failure);
             }
@@ -228,10 +232,6 @@ impl NoteHistory {
                 self.rejected.remove(&step);
                 self.ranks.remove(&step);
                 self.malformed.insert(step, answer);
-            }
-            Note::Unhandled(step) => _ = self.unhandled.insert(step, position),
-            Note::AttemptFailed => {
-                self.failures.values_mut().flatten().for_each(|it| it.is_stale = true);
             }
             Note::Began(step) => {
                 self.interrupted.extend(self.is_declared.then(|| step.clone()));
@@ -253,18 +253,19 @@ pub(super) struct UnsentNotes {
     pub(super) bytes: usize,
     /// Whether the next batch must begin with [`Note::Declared`]. No batch is stored for that note
     /// alone.
-    pub(super) owes_declaration: bool,
+    owes_declaration: bool,
 }
 
 impl UnsentNotes {
-    pub(super) fn after(steps: &[StepRecord]) -> Self {
+    pub(super) fn after(steps: &[StepRecord], history: &NoteHistory) -> Self {
         let batches = steps.iter().filter(|step| is_notes(step));
         let sizes = batches.map(|step| BATCH_BYTES + step.result.as_deref().map_or(0, str::len));
         Self {
             notes: Vec::new(),
             batches: sizes.clone().count(),
             bytes: sizes.sum(),
-            owes_declaration: false,
+            // A flow that cannot be replayed must stay recognizable after it has halted.
+            owes_declaration: !history.is_declared && history.reused_name.is_none(),
         }
     }
 
@@ -288,13 +289,6 @@ impl UnsentNotes {
         if let Some((Note::Failed { work, .. }, _)) = self.notes.last_mut() {
             *work = Some(time);
         }
-    }
-
-    /// Drops the unsent failures of a step, and returns their number.
-    pub(super) fn withdraw(&mut self, name: &str) -> usize {
-        let before = self.notes.len();
-        self.notes.retain(|(it, _)| !matches!(it, Note::Failed { step, .. } if **step == *name));
-        before - self.notes.len()
     }
 
     pub(super) fn is_urgent(&self) -> bool {

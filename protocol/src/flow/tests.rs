@@ -1,5 +1,6 @@
 //! Tests the journal's limits, its order of replay and the stored form of its notes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
@@ -7,7 +8,7 @@ use super::json::read_back;
 use super::notes::{FailureKind, StepFailure, listed, rewind_point};
 use super::*;
 use crate::id::{FencingToken, JobId};
-use crate::job::{AttemptEnd, Claim};
+use crate::job::Claim;
 use crate::store::StepRecord;
 use crate::store::flows::runs::StoredFlow;
 use crate::store::flows::steps::STEPS_MAX;
@@ -25,7 +26,7 @@ fn journal(steps: Vec<StepRecord>) -> Journal {
 }
 
 fn reach(journal: &mut Journal, name: &str, kind: StepKind) -> Result<StepLookup, StepError> {
-    journal.enter(NOW, name, kind, Vec::new(), false)?;
+    journal.enter(NOW, name, kind)?;
     journal.take(NOW, name, kind).inspect_err(|_| journal.leave(NOW, name))
 }
 
@@ -44,29 +45,21 @@ fn notes(journal: &mut Journal) -> Option<StepRecord> {
 }
 
 #[test]
-fn stored_step_is_replayed_once_and_only_as_the_same_kind_of_step() {
+fn stored_step_is_replayed_only_as_the_same_kind_of_step() {
     let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
     let it = &mut journal(vec![result("a", "1"), sleep]);
     assert_eq!(reach(it, "a", SLEEP), Err(StepError::OtherKind("a".into())));
     assert_eq!(begin(it, "nap"), Err(StepError::OtherKind("nap".into())));
     assert_eq!(begin(it, "a"), Ok(StepLookup::Result("1".into())));
     assert_eq!(reach(it, "nap", SLEEP), Ok(StepLookup::Sleep(Duration::from_millis(5))));
-    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
 }
 
 #[test]
-fn step_cannot_run_again_once_its_result_is_sent_to_the_store() {
-    let it = &mut journal(Vec::new());
-    assert_eq!(begin(it, "a"), Ok(StepLookup::New));
-    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
-    it.leave(NOW, "a");
-    assert_eq!(begin(it, "a"), Ok(StepLookup::New));
-    it.sending("a", StepKind::Work);
-    it.leave(NOW, "a");
-    assert_eq!(begin(it, "a"), Err(StepError::InDoubt("a".into())));
-    it.pass("a");
-    assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
-    assert_eq!(notes(it), None, "steps that succeed in turn need no notes");
+fn name_can_be_requested_only_once_even_after_its_step_was_dropped() {
+    let (it, name) = (&mut journal(vec![result("a", "1")]), Arc::from("a"));
+    assert_eq!(it.ask(&name), Ok(()));
+    it.abandon(&name);
+    assert_eq!(it.ask(&name), Err(StepError::Duplicate("a".into())));
 }
 
 #[test]
@@ -102,12 +95,9 @@ fn step_names_must_be_short_printable_text() {
 #[test]
 fn idle_flow_is_suspended_until_its_earliest_sleep_ends() {
     let (it, seconds) = (&mut journal(Vec::new()), Duration::from_secs);
-    assert_eq!(
-        (begin(it, "outer"), begin(it, "beside")),
-        (Ok(StepLookup::New), Ok(StepLookup::New))
-    );
-    for (name, length, within) in [("long", 90, vec!["outer".into()]), ("short", 60, vec![])] {
-        it.enter(NOW, name, SLEEP, within, true).unwrap();
+    assert_eq!(begin(it, "beside"), Ok(StepLookup::New));
+    for (name, length) in [("long", 90), ("short", 60)] {
+        it.enter(NOW, name, SLEEP).unwrap();
         it.wait(NOW, name, seconds(length), false);
     }
     assert_eq!(it.branches.advance(NOW), BranchAction::Busy);
@@ -115,8 +105,6 @@ fn idle_flow_is_suspended_until_its_earliest_sleep_ends() {
     assert_eq!(it.branches.advance(NOW), BranchAction::Idle);
     let reason = "sleeping in the step `short`";
     assert_eq!(it.suspension(NOW + seconds(5)), Some((reason.into(), seconds(55))));
-    it.leave(NOW, "long");
-    assert_eq!(it.branches.advance(NOW), BranchAction::Busy, "`outer` runs again");
 }
 
 #[test]
@@ -124,7 +112,7 @@ fn results_are_replayed_in_their_recorded_order_before_new_steps_run() {
     let notes = result("\u{1}notes 0", r#"[{"passed":"gone"},{"passed":"b"},{"passed":"a"}]"#);
     let it = &mut journal(vec![result("gone", "0"), result("a", "1"), result("b", "2"), notes]);
     for name in ["new", "a", "b"] {
-        it.enter(NOW, name, StepKind::Work, Vec::new(), true).unwrap();
+        it.enter(NOW, name, StepKind::Work).unwrap();
     }
     for name in ["b", "a", "new"] {
         assert_eq!(it.branches.advance(NOW), BranchAction::Release(vec![name.into()]));
@@ -132,28 +120,79 @@ fn results_are_replayed_in_their_recorded_order_before_new_steps_run() {
 }
 
 #[test]
-fn failed_step_is_retried_only_if_its_error_caused_the_attempt_to_fail() {
+fn final_failure_is_replayed_and_reopened_only_if_no_step_followed_it() {
     let it = &mut journal(Vec::new());
-    assert_eq!(begin(it, "card"), Ok(StepLookup::New));
-    it.fail("card", declined(), Origin::Unknown);
-    let stored = vec![notes(it).unwrap(), result("wallet", "null")];
-    let json = r#"[{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null},"is_mistake":false}}]"#;
+    begin(it, "card").unwrap();
+    let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
+    it.end_try(
+        claim,
+        "card",
+        RetryRule { max_attempts: 3, policy: Default::default() },
+        declined(),
+    );
+    let stored = vec![notes(it).unwrap()];
+    let json = r#"["declared",{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null}}}]"#;
     assert_eq!(stored[0], result("\u{1}notes 0", json));
     assert_eq!(listed(&stored)[0].error.as_deref(), Some("declined"));
     assert_eq!(rewind_point(&stored, "card"), Some(stored[0].name.clone()));
 
-    // The stored `wallet` step shows that the handler has handled the failure of `card`. An error
-    // that merely comes after that failure must therefore not retry `card`.
-    let expected = [
-        (Origin::After(0), r#"["attempt_failed"]"#),
-        (Origin::Setback(0), r#"[{"retried":"card"}]"#),
-    ];
-    for (origin, json) in expected {
+    let followed = r#"[{"followed":{"after":"card","step":"wallet"}}]"#;
+    for (next, json) in [(Some("wallet"), followed), (None, r#"[{"retried":"card"}]"#)] {
         let it = &mut journal(stored.clone());
-        assert_eq!(begin(it, "card"), Ok(StepLookup::Failure(declined(), Some(0))));
-        it.blame(&AttemptEnd::Permanent("declined".into()), origin, "declined");
+        assert_eq!(begin(it, "card"), Ok(StepLookup::Failure(declined())));
+        next.into_iter().for_each(|name| it.ask(&name.into()).unwrap());
+        assert!(!it.give_up(Blame::default()));
         assert_eq!(notes(it), Some(result("\u{1}notes 1", json)));
     }
+}
+
+/// A failure of the step `card`, as the steps of `JobContext` stored it.
+const OLD_FAILURE: &str = r#"{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null},"is_mistake":false}}"#;
+
+fn old_notes(notes: &[&str]) -> StepRecord {
+    result("\u{1}notes 0", &format!("[{}]", notes.join(",")))
+}
+
+#[test]
+fn every_note_of_version_0_1_is_still_read() {
+    let old = [OLD_FAILURE, r#""attempt_failed""#, r#"{"unhandled":"w"}"#, r#"{"encloses":"e"}"#];
+    let it = &mut journal(vec![old_notes(&old), result("e", "1")]);
+    assert_eq!(it.obstacle_to_flow(0), None);
+    assert_eq!(begin(it, "card"), Ok(StepLookup::Failure(declined())));
+    assert_eq!(begin(it, "e"), Ok(StepLookup::Result("1".into())));
+}
+
+#[test]
+fn name_with_several_results_stays_an_obstacle_after_the_flow_has_halted() {
+    let then_succeeded = vec![old_notes(&[OLD_FAILURE]), result("card", "1")];
+    for mut steps in [then_succeeded, vec![old_notes(&[OLD_FAILURE, OLD_FAILURE])]] {
+        steps.push(result(DEADLINE_STEP, "1"));
+        let it = &mut journal(steps.clone());
+        assert!(it.obstacle_to_flow(0).unwrap().contains("several results for the step `card`"));
+        it.renew_deadline();
+        steps.push(notes(it).unwrap());
+        assert!(journal(steps).obstacle_to_flow(0).is_some());
+    }
+}
+
+#[test]
+fn unfinished_step_is_refused_if_it_would_repeat_the_steps_stored_inside_it() {
+    let it = &mut journal(vec![old_notes(&[r#"{"encloses":"outer"}"#]), result("inner", "1")]);
+    assert_eq!(begin(it, "outer"), Err(StepError::Nested("outer".into())));
+    assert_eq!(begin(it, "inner"), Ok(StepLookup::Result("1".into())));
+}
+
+#[test]
+fn handler_without_steps_may_run_only_a_job_that_no_flow_has_worked_on() {
+    let deadline = StepRecord::new("(undecodable at step 0)".into(), 1, 0, None, Some(0));
+    assert_eq!(journal(vec![deadline]).obstacle_to_job(), None);
+    let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
+    let began = old_notes(&[r#"{"began":"room"}"#]);
+    for step in [result("a", "1"), sleep, old_notes(&[OLD_FAILURE]), began] {
+        assert!(journal(vec![step.clone()]).obstacle_to_job().is_some(), "{step:?}");
+    }
+    let continued = StoredFlow { run: 2, fresh_run: 2, ..StoredFlow::default() };
+    assert!(Journal::new(continued, 0).obstacle_to_job().is_some());
 }
 
 #[test]
@@ -167,31 +206,23 @@ fn value_is_rejected_if_an_option_would_become_none_after_a_json_round_trip() {
 }
 
 #[test]
-fn suspension_is_delayed_only_within_the_first_half_of_the_attempt_timeout() {
+fn suspension_is_delayed_for_branches_that_may_await_something_outside_a_step() {
     let (it, seconds) = (journal(Vec::new()).branches, Duration::from_secs);
-    assert_eq!(it.idle_timeout(NOW + seconds(1), OutsideAwaits::Present, None), seconds(29));
-    assert_eq!(
-        it.idle_timeout(NOW + seconds(1), OutsideAwaits::Present, Some(seconds(10))),
-        seconds(4)
-    );
-    assert_eq!(
-        it.idle_timeout(NOW + seconds(1), OutsideAwaits::Hidden, Some(seconds(2))),
-        seconds(0)
-    );
+    let kinds = [OutsideAwaits::Present, OutsideAwaits::Hidden, OutsideAwaits::Absent];
+    assert_eq!(kinds.map(|kind| it.idle_timeout(NOW + seconds(1), kind)), [29, 1, 0].map(seconds));
 }
 
 #[test]
-fn nested_steps_keep_replay_order_after_a_later_sibling_is_replayed() {
+fn steps_keep_replay_order_after_a_later_sibling_is_replayed() {
     let it = &mut journal(["first", "sibling", "second"].map(|name| result(name, "0")).into());
     assert_eq!(begin(it, "sibling"), Ok(StepLookup::Result("0".into())));
-    it.enter(NOW, "second", StepKind::Work, Vec::new(), true).unwrap();
+    it.enter(NOW, "second", StepKind::Work).unwrap();
     assert!(it.branches.is_parked("second"));
 }
 
 #[test]
-fn results_and_backoffs_of_a_declared_flow_need_no_notes() {
+fn results_and_backoffs_need_no_notes() {
     let it = &mut journal(Vec::new());
-    it.declare();
     begin(it, "pay").unwrap();
     it.pass("pay");
     it.leave(NOW, "pay");
@@ -217,11 +248,10 @@ fn results_and_backoffs_of_a_declared_flow_need_no_notes() {
     assert_eq!(second.value.result(), Some(state));
 
     let steps = vec![StepRecord::new(second.name, 1, 0, Some(state.into()), Some(5))];
-    let stored = StoredFlow { steps: steps.clone(), is_declared: true, ..StoredFlow::default() };
+    let stored = StoredFlow { steps: steps.clone(), ..StoredFlow::default() };
     let resumed = &mut Journal::new(stored, 0);
-    assert!(resumed.is_too_new(0).is_some());
-    resumed.declare();
-    assert_eq!((resumed.is_too_new(0), resumed.try_number("ship")), (None, 3));
+    assert!(resumed.obstacle_to_job().is_some());
+    assert_eq!((resumed.obstacle_to_flow(0), resumed.try_number("ship")), (None, 3));
     let rewound = Journal::new(StoredFlow { steps, run: 2, ..StoredFlow::default() }, 0);
     assert_eq!((rewound.try_number("ship"), rewound.backoff_left(NOW, "ship")), (1, None));
 }
@@ -239,7 +269,6 @@ fn run_keeps_its_inherited_version_after_a_crash_in_its_first_step() {
 fn step_backoff_resets_the_deadline_for_finding_a_node_that_can_decode_the_flow() {
     let deadline = StepRecord::new("(undecodable at step 0)".into(), 1, 0, None, Some(0));
     let it = &mut journal(vec![deadline.clone()]);
-    it.declare();
     begin(it, "ship").unwrap();
     let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
     let rule = RetryRule { max_attempts: 3, policy: Default::default() };

@@ -38,16 +38,15 @@ fn flush(writer: &mut OutputWriter, log: &mut Vec<OutputChunk>) {
 }
 
 /// Runs one attempt from a script, and returns the new entries. In the script, `a` starts step `a`,
-/// `a:1` emits 1 in that step, `:1` emits 1 outside steps, and `.` succeeds.
+/// `a:1` emits 1 in that step, and `:1` emits 1 outside steps.
 fn attempt(log: &mut Vec<OutputChunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
     let (mut writer, before) = (resume(log, runs, steps), log.len());
-    for word in script.split(' ') {
+    for word in script.split_whitespace() {
         match word.split_once(':') {
             Some((step, n)) => {
                 let step = (!step.is_empty()).then(|| step.into());
                 writer.emit(step, serde_json::from_str(n).unwrap()).unwrap();
             }
-            None if word == "." => writer.succeed(),
             None => writer.begin_step(word),
         }
         flush(&mut writer, log);
@@ -63,30 +62,22 @@ fn attempt(log: &mut Vec<OutputChunk>, runs: (u32, u32), steps: &str, script: &s
 #[test]
 fn later_attempt_replaces_only_the_output_of_code_that_runs_again() {
     for (runs, steps, script, appended) in [
-        ((1, 1), "a b", ":0 :3 :5 :6 .", ":6"),
-        ((1, 1), "a", ":0 :3 b b:7 b b:8", "b<4 b:7 b<7 b:8"),
-        ((1, 1), "a b", ":0 :9 :5", "<3 :9 :5"),
-        ((1, 1), "a b", ":0 :3 .", "<5"),
+        ((1, 1), "a b", "", ""),
+        ((1, 1), "a", "b b:7 b b:8", "b<4 b:7 b<7 b:8"),
         ((1, 1), "", ":0", "a<1 b<4 <0 :0"),
-        ((2, 1), "a", ":0 :3 :5", "b<4 <5 :5"),
-        ((2, 2), "", ":0 a a:1 .", ":0 a:1"),
+        ((2, 1), "a", "", "b<4 <5"),
+        ((2, 2), "", "a a:1", "a:1"),
     ] {
         let log = &mut Vec::new();
         attempt(log, (1, 1), "", ":0 a a:1 a:2 :3 b b:4 :5");
         assert_eq!(attempt(log, runs, steps, script), appended, "{script}");
-        let loose: Vec<_> = script.split(' ').filter(|it| it.starts_with([':', '.'])).collect();
-        assert_eq!(attempt(log, runs, "a b", &loose.join(" ")), "", "the replay of {script}");
+        assert_eq!(attempt(log, runs, "a b", ""), "", "the replay of {script}");
     }
 }
 
 #[test]
 fn next_attempt_always_withdraws_the_output_of_an_unfinished_step() {
-    for (script, appended) in [
-        (":0 :3 b b:7 .", "b<2 b:7"),
-        (":0 :3 c c:7 .", "b<2 c:7"),
-        (":0 :3 .", "b<2"),
-        (":0", "b<2"),
-    ] {
+    for (script, appended) in [("b b:7", "b<2 b:7"), ("c c:7", "b<2 c:7"), ("", "b<2")] {
         let log = &mut Vec::new();
         attempt(log, (1, 1), "", ":0 a a:1 b b:2 :3");
         assert_eq!(attempt(log, (1, 1), "a", script), appended, "{script}");

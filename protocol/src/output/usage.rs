@@ -81,7 +81,7 @@ impl OutputUsage {
     }
 
     /// Returns the size of the items outside of steps, from this offset on.
-    pub(super) fn loose_bytes(&self, from: u64) -> u64 {
+    fn loose_bytes(&self, from: u64) -> u64 {
         self.loose
             .iter()
             .rev()

@@ -1,8 +1,7 @@
 //! Decides what one attempt appends to its job's output.
 //!
-//! A step that runs again replaces its output items. Items emitted outside steps are called
-//! *loose*. The code outside steps runs again whenever a flow resumes, so loose items are compared
-//! with the stored ones, and only differences are written.
+//! A step that runs again replaces its output items. A job without steps replaces all its items in
+//! each attempt. Such items are called *loose*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry, OutputItem, Reset};
 pub use super::usage::ITEM_OVERHEAD;
 use super::usage::{OutputUsage, item_bytes};
-use crate::flow::{Journal, UnrepeatedItems};
+use crate::flow::Journal;
 use crate::id::JobId;
 use crate::sorted::SortedMap;
 use crate::store::StoreResult;
@@ -64,7 +63,8 @@ pub struct OutputWriter {
     last_run: u32,
     /// For each step, the offset of its first output item that has not been replaced.
     steps: SortedMap<Arc<str>, u64>,
-    unrepeated: UnrepeatedItems,
+    /// The offsets of the loose items that earlier attempts have emitted and not withdrawn.
+    loose: Vec<u64>,
     unsent: VecDeque<UnsentEntry>,
     /// The chunk in flight. It is resent unchanged until the store confirms it.
     in_flight: Option<OutputChunk>,
@@ -115,19 +115,17 @@ impl OutputWriter {
             OutputEntry::Item(OutputItem { step: Some(step), offset, .. }) => {
                 self.steps.entry(step).or_insert(offset);
             }
-            OutputEntry::Item(item) => {
-                self.unrepeated.push(item.offset, &item.value);
-            }
+            OutputEntry::Item(item) => self.loose.push(item.offset),
             OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
-            OutputEntry::Reset(reset) => _ = self.unrepeated.remove_from(reset.from),
+            OutputEntry::Reset(reset) => self.loose.retain(|offset| *offset < reset.from),
         }
     }
 
     /// Withdraws the output items of each step that will not be replayed. This happens now, because
     /// the handler might not reach the step again.
     ///
-    /// Items from outside steps are withdrawn if the handler has nothing to replay, or if a rewind
-    /// has discarded them.
+    /// Loose items are withdrawn if the handler has nothing to replay. A flow has them only from
+    /// version 0.1, and keeps them unless a rewind has discarded them.
     pub fn resume(&mut self, journal: &Journal) {
         let mut discarded = self.steps.clone();
         discarded.retain(|step, _| !journal.replays(step));
@@ -136,11 +134,6 @@ impl OutputWriter {
             self.replace_loose(0);
         } else if self.last_run != self.run {
             self.replace_loose(discarded.into_values().min().unwrap_or(u64::MAX));
-        }
-        if journal.is_declared() {
-            // A declared flow cannot emit items outside steps. Keep any such items from before the
-            // flow was converted, instead of expecting the handler to repeat them.
-            self.unrepeated.remove_from(0);
         }
     }
 
@@ -154,34 +147,23 @@ impl OutputWriter {
         }
     }
 
-    /// Records that the handler has succeeded. Stored items from outside steps are withdrawn unless
-    /// the handler has emitted them again.
-    pub fn succeed(&mut self) {
-        self.replace_loose(0);
-    }
-
     fn replace_loose(&mut self, from: u64) {
-        if let Some(from) = self.unrepeated.remove_from(from) {
+        if let Some(from) = std::mem::take(&mut self.loose).into_iter().find(|it| *it >= from) {
             self.push(OutputEntry::Reset(Reset { offset: self.next, step: None, from }), true);
         }
     }
 
-    /// Appends an item, unless it only repeats a stored one.
+    /// Appends an item.
     ///
     /// # Errors
     /// Fails, and changes nothing, if the item exceeds a limit.
     pub fn emit(&mut self, step: Option<Arc<str>>, value: Box<RawValue>) -> Result<(), TooLarge> {
-        if step.is_none() && self.unrepeated.take_repeat(&value) {
-            return Ok(());
-        }
         let length = value.get().len();
         if length > ITEM_BYTES_MAX {
             return Err(TooLarge::Item(length));
         }
         let bytes = item_bytes(step.as_deref(), &value);
-        let replaced = self.unrepeated.first_offset().filter(|_| step.is_none());
-        let freed = replaced.map_or(0, |offset| self.usage.loose_bytes(offset));
-        if self.usage.bytes - freed + bytes > OUTPUT_BYTES_MAX {
+        if self.usage.bytes + bytes > OUTPUT_BYTES_MAX {
             return Err(TooLarge::Output);
         }
         let is_outline = match &step {
@@ -189,10 +171,7 @@ impl OutputWriter {
                 *self.steps.entry(step.clone()).or_insert(self.next) == self.next
                     || self.usage.last_step.as_ref() != Some(step)
             }
-            None => {
-                self.replace_loose(0);
-                true
-            }
+            None => true,
         };
         self.bytes += bytes;
         let item =

@@ -11,13 +11,14 @@ use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 
 use super::MeshBuilder;
-use crate::handlers::asynchronous::{JobHandler, TypedRunner};
+use crate::handlers::asynchronous::JobHandler;
 use crate::handlers::blocking::{BlockingHandler, BlockingRunner};
 use crate::handlers::chunk::{ChunkHandler, ChunkRunner};
 use crate::handlers::hook::{AttemptHook, UserHook};
 use crate::handlers::middleware::{Middleware, layer};
 use crate::handlers::options::JobOptions;
 use crate::node::lifecycle::registrations::{HandlerGroup, HandlerRegistration};
+use crate::node::runner::TypedRunner;
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
 #[cfg(feature = "periodic")]

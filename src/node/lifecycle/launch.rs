@@ -45,7 +45,7 @@ use crate::handlers::options::JobOptions;
 use crate::handlers::progress::ProgressBoard;
 use crate::handlers::serial_chunks;
 use crate::handlers::shutdown::ShutdownRequested;
-use crate::handlers::steps::store::HasEphemeralStore;
+use crate::handlers::store::HasEphemeralStore;
 use crate::links::{DirectLinks, Links};
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::registrations::{

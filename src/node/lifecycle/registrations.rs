@@ -18,11 +18,11 @@ use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
+use crate::flows::context::FLOW;
+use crate::flows::engine::attempt;
 use crate::handlers::context::DataType;
 use crate::handlers::late::Awaiting;
 use crate::handlers::middleware::{Layer, Wrapped};
-use crate::handlers::steps::attempt;
-use crate::handlers::steps::declared::context::FLOW;
 use crate::node::lifecycle::error::StartError;
 
 /// The maximum time that a batch handler may wait for a chunk to fill. It is bounded because the
@@ -160,15 +160,14 @@ impl Registrations {
                     }
                 }
             }
-            let is_declared = job.needs.extract_if(.., |need| *need == FLOW).count() > 0;
+            let is_flow = job.needs.extract_if(.., |need| *need == FLOW).count() > 0;
             #[cfg(feature = "postgres-no-provider")]
-            if is_declared && job.needs.contains(&crate::handlers::context::TRANSACTIONS) {
+            if is_flow && job.needs.contains(&crate::handlers::context::TRANSACTIONS) {
                 let problem =
                     "a flow cannot take a PgTransaction; use FlowContext::step_in_transaction";
                 return Err(StartError::Registration { name: name(), problem: problem.into() });
             }
-            let outermost: Layer =
-                Arc::new(move |runner, it| attempt::layer(runner, it, is_declared));
+            let outermost: Layer = Arc::new(move |runner, it| attempt::layer(runner, it, is_flow));
             for layer in self.layers.iter().rev().chain([&outermost]) {
                 job.runner = Arc::new(Wrapped(job.runner, layer.clone()));
             }

@@ -27,7 +27,7 @@ async fn children_inherit_tenant_and_metadata_and_outlive_a_lost_race() {
         let job = |fails| Enqueue::new(&Inspect { fails });
         let slow = cx.start_child("slow", job(false).run_after(HOUR)).await?;
         let quick = cx.start_children("quick", [job(false).metadata("b", "3"), job(true)]).await?;
-        let none = cx.start_children::<Note>("none", []).await?;
+        let none = cx.start_children("none", Vec::<Note>::new()).await?;
         assert!(cx.outcomes("nobody", &none).await?.is_empty());
         let race = FirstOf::new().outcome(&slow, |it| vec![it]).outcomes(&quick, |all| all);
         let mut all = cx.first_of("race", race).await?;

@@ -12,7 +12,6 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::jobs::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
@@ -74,7 +73,7 @@ async fn appending_job_output_survives_lost_replies_and_does_not_wait_for_a_row_
 async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String> {
     client.batch_execute("ROLLBACK; BEGIN").await.unwrap();
     client.execute(EFFECT, &[&effect]).await.unwrap();
-    let step = step_parameter(claim, "debit", r#""\u0000""#, true);
+    let step = step_parameter(claim, "debit", r#""\u0000""#);
     let recorded = client.execute("SELECT meshwork.record_step($1::text)", &[&step]).await;
     recorded.map(drop).map_err(|error| error.as_db_error().unwrap().message().into())
 }
@@ -103,7 +102,6 @@ async fn stale_step_transaction_neither_commits_nor_blocks_the_next_attempt() {
     let again = write(&next, job.claim(), "again").await.unwrap_err();
     assert!(again.contains("`debit` is already stored"), "{again}");
     assert_eq!(effects(&t.database()), "next");
-    assert!(ask(&t.store, ReadFlow { job: id(1) }).await.unwrap().is_declared);
     let steps = ask(&t.store, ReadSteps::all(id(1))).await.unwrap();
     let results: Vec<_> = steps.iter().map(|step| step.result.as_deref()).collect();
     assert_eq!(results, [Some(r#""\u0000""#)]);

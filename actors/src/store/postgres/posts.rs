@@ -131,7 +131,6 @@ impl From<PendingRequest<SaveStep>> for Post {
             child_kind: tie,
             renews_attempts,
             version,
-            declares,
             forgets,
             withdraws,
             ran_ms,
@@ -153,7 +152,7 @@ impl From<PendingRequest<SaveStep>> for Post {
             room,
             renews_attempts: *renews_attempts,
             version: *version,
-            declares: *declares,
+            declares: true,
             forgets: forgets.iter().map(|name| &**name).collect(),
             withdraws: withdraws.iter().map(|name| &**name).collect(),
             tie,
@@ -200,18 +199,10 @@ type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String
 fn changes(row: Option<FlowRow>) -> FlowChanges {
     let Some(row) = row else { return FlowChanges::default() };
     let (run, fresh_run, version, has_compensations, is_cancelled, steps, ..) = row;
-    let (.., is_partial, now_ms, quiet, has_output, is_declared) = row;
+    let (.., is_partial, now_ms, quiet, has_output, _) = row;
     let steps = records(steps);
-    let flow = StoredFlow {
-        run,
-        fresh_run,
-        version,
-        is_declared,
-        has_compensations,
-        is_cancelled,
-        has_output,
-        steps,
-    };
+    let flow =
+        StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, has_output, steps };
     FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
 }
 

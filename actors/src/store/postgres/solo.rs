@@ -61,7 +61,7 @@ impl Solo {
                     name,
                     &**json,
                     it.ran_ms.map(saturated),
-                    it.declares
+                    true
                 )
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
@@ -76,7 +76,7 @@ impl Solo {
                     MailSource::join(sources),
                     timeout_ms,
                     room,
-                    it.declares
+                    true
                 )
             }
             (StepValue::Result(json), [child]) => {
@@ -97,7 +97,7 @@ impl Solo {
                     &*child.spec.arguments,
                     claimant.starts?,
                     it.child_kind == ChildKind::Attached,
-                    it.declares,
+                    true,
                 )
             }
             _ => return None,

@@ -2,7 +2,7 @@
 //!
 //! The next run's arguments are final once the handler reaches [`CONTINUE_STEP`]. They cannot
 //! reflect a signal that another branch gets afterwards, so such a signal is withheld from the
-//! handler, and the store makes it unread again. A declared flow has [withdrawn](Journal::withdraw)
+//! handler, and the store makes it unread again. The flow has [withdrawn](Journal::withdraw)
 //! its waits by then.
 
 use std::sync::Arc;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::inference_state::Origin;
 use super::{Blame, DEADLINE_STEP, Fault, FlowStop, Journal};
 use crate::flow::notes::Note;
 use crate::job::encoding::StepBackoff;
@@ -25,10 +24,9 @@ impl Journal {
             (_, AttemptEnd::NotStarted { error, delay }) if StepBackoff::matches(error) => {
                 *delay = left.min(*delay);
             }
-            (
-                Disposition::RetryAfter { delay, .. },
-                AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. },
-            ) => *after = Some(left.min(delay)),
+            (Disposition::RetryAfter { delay, .. }, AttemptEnd::Retry { after, .. }) => {
+                *after = Some(left.min(delay))
+            }
             _ => {}
         }
     }
@@ -48,22 +46,16 @@ impl Journal {
     }
 
     /// Finds the causes of the error with which the attempt ends.
-    pub fn blame(&mut self, end: &AttemptEnd, origin: Origin, message: &str) -> Blame {
+    pub fn blame(&self, end: &AttemptEnd) -> Blame {
         let fault = match (&self.stop, end) {
             (Some(FlowStop::Fault(fault, _)), _) => {
-                let signals =
-                    self.declared.as_ref().map(|it| it.malformed.clone()).unwrap_or_default();
-                return Blame { fault: Some(*fault), is_stale: false, signals };
+                return Blame { fault: Some(*fault), signals: self.malformed.clone() };
             }
-            (Some(FlowStop::Deadline), AttemptEnd::Permanent(_)) => return Blame::default(),
             (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
             (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
             _ => None,
         };
-        if self.is_declared() {
-            return Blame { fault, ..Blame::default() };
-        }
-        self.infer_blame(end, fault, origin, message)
+        Blame { fault, signals: Vec::new() }
     }
 
     /// Returns the undecodable answer that a wait discarded. Corrected code may accept that answer.
@@ -79,17 +71,14 @@ impl Journal {
     }
 
     /// Records that the job has no attempts left. Returns `true` if the flow halts instead of
-    /// becoming dead. It halts if its error is not a business failure, and it is declared or has
-    /// work to compensate.
+    /// becoming dead. It halts if its error is not a business failure.
     ///
     /// After a manual retry, the flow waits for a replacement of each malformed signal. The flow
     /// also gets a new deadline if the old deadline has passed, or could pass during the halt.
-    pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
+    pub fn give_up(&mut self, Blame { fault, signals }: Blame) -> bool {
         signals.into_iter().for_each(|(wait, answer)| self.reopen(wait, Some(answer)));
-        self.overrule_doubt();
         self.reopen_last_failures();
-        let halts = fault.is_some()
-            && (self.is_declared() || self.has_compensations || self.unfinished().next().is_some());
+        let halts = fault.is_some();
         let has_missed = self.stop == Some(FlowStop::Deadline) && !self.has_compensations;
         if halts || has_missed {
             self.renew_deadline();

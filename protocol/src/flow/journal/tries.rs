@@ -1,9 +1,8 @@
-//! Counts the tries of a declared flow's steps, and decides whether a failed step is tried again.
+//! Counts the tries of a flow's steps, and decides whether a failed step is tried again.
 
 use std::time::Duration;
 
-use super::Journal;
-use super::declared_state::FailedWork;
+use super::{FailedWork, Journal};
 use crate::flow::notes::{FailureKind, Note, StepFailure};
 use crate::flow::retries::{RetryState, StoredBackoff};
 use crate::job::encoding::StepBackoff;
@@ -108,11 +107,6 @@ impl Journal {
     fn fail_finally(&mut self, name: &str, failure: StepFailure) {
         self.branches.has_advanced = true;
         self.add_last_failure(name, FailedWork::Step);
-        self.push_lasting(Note::Failed {
-            step: name.into(),
-            failure,
-            is_mistake: false,
-            work: None,
-        });
+        self.push_lasting(Note::Failed { step: name.into(), failure, work: None });
     }
 }

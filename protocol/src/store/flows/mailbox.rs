@@ -11,7 +11,7 @@
 //! - A snoozed job becomes due when one of its waits has a ready source, provided that the job's
 //!   last attempt polled that wait. A [quiet](super::resume) wait counts even without such a poll.
 //!   Stores check for a ready source when an entry arrives and when the job snoozes, so no arrival
-//!   is missed. The same applies to a declared flow that is failed, as during a step's backoff,
+//!   is missed. The same applies to a flow that is failed, as during a step's backoff,
 //!   unless it is halted.
 //! - A child's outcome is copied to its entry, so the child can be deleted at any time. Retrying the
 //!   child makes the entry pending again.

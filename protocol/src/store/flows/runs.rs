@@ -33,9 +33,6 @@ pub struct StoredFlow {
     /// The [version](crate::store::SaveStep::version) of the handler that began `fresh_run`, or 0.
     /// Until that run has begun, it is the version of the previous run.
     pub version: u32,
-    /// Whether a handler that takes a `FlowContext` has stored a step in any run. If so, only such
-    /// a handler may resume the flow, unless a rewind has discarded all steps.
-    pub is_declared: bool,
     /// Whether a compensation is registered and not yet enqueued.
     pub has_compensations: bool,
     /// Whether the job is running, and has been cancelled.
@@ -53,7 +50,6 @@ impl Default for StoredFlow {
             run: 1,
             fresh_run: 1,
             version: 0,
-            is_declared: false,
             has_compensations,
             is_cancelled,
             has_output: false,

@@ -41,8 +41,6 @@ pub struct SaveStep {
     pub renews_attempts: bool,
     /// The handler's version. If the step is new, this is stored as the flow's version.
     pub version: Option<u32>,
-    /// Whether to mark the flow as [declared](super::runs::StoredFlow::is_declared).
-    pub declares: bool,
     /// The names of steps to delete if this step is new. Their received signals then count as
     /// received by this step, so a rewind that discards this step restores the signals.
     pub forgets: Vec<Arc<str>>,
@@ -70,7 +68,6 @@ impl SaveStep {
             owner,
             renews_attempts: false,
             version,
-            declares: false,
             forgets,
             withdraws: Vec::new(),
             ran_ms: None,

@@ -222,13 +222,8 @@ impl JobTransaction {
     ///
     /// # Errors
     /// Fails like [`commit`](Self::commit), and also if the step is already stored.
-    pub async fn commit_step(
-        self,
-        name: &str,
-        result: &str,
-        declares: bool,
-    ) -> Result<(), CommitError> {
-        let parameter = step_parameter(self.claim, name, result, declares);
+    pub async fn commit_step(self, name: &str, result: &str) -> Result<(), CommitError> {
+        let parameter = step_parameter(self.claim, name, result);
         self.commit_with(query!(RECORD_STEP, parameter)).await.map_err(|error| {
             // These error codes mean a violated constraint, an aborted transaction, a serialization
             // failure, a deadlock, or an error that a trigger raised.
@@ -309,8 +304,7 @@ pub(crate) fn transaction_lock(job: &JobId, step: Option<&str>) -> i64 {
 }
 
 /// Returns the parameter of [`Transactions::step_sql`] for a step whose result is the JSON text `result`.
-/// `declares` is set for the step of a declared flow.
-pub fn step_parameter(claim: Claim, name: &str, result: &str, declares: bool) -> String {
+pub fn step_parameter(claim: Claim, name: &str, result: &str) -> String {
     let (job, token) = (claim.job.to_string(), claim.token.0);
-    serde_json::json!({ "job": job, "token": token, "name": name, "result": result, "declares": declares }).to_string()
+    serde_json::json!({ "job": job, "token": token, "name": name, "result": result, "declares": true }).to_string()
 }

@@ -96,7 +96,6 @@ pub(super) fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<FlowColum
                 is_cancelled: row.get(8)?,
                 has_compensations: row.get(9)?,
                 has_output: row.get(10)?,
-                is_declared: row.get(11)?,
                 steps: Vec::new(),
             },
         })

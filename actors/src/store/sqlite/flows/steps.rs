@@ -58,8 +58,7 @@ impl Operation for SaveStep {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let claim =
-            (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name, self.declares);
+        let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name, true);
         let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool, bool)>::try_from(row);
         let running =
             tx.connection.prepare_cached(RUNNING)?.query_row(claim, columns).optional()?;
@@ -102,7 +101,7 @@ impl Operation for SaveStep {
                 job,
                 self.renews_attempts,
                 version,
-                self.declares,
+                true,
             ))?;
         }
         Ok(Ok(match &self.value {

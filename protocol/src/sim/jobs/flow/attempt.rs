@@ -147,8 +147,7 @@ impl FlowAttempt {
         until(|| self.requests.borrow().iter().all(|it| it.reply.is_some()).then_some(())).await;
     }
 
-    pub(super) fn write(&self, mut step: SaveStep) -> usize {
-        step.declares = self.journal().is_declared();
+    pub(super) fn write(&self, step: SaveStep) -> usize {
         self.send(|nth| SimStoreCall::Step(self.serial, nth, step))
     }
 

@@ -19,7 +19,7 @@ pub(super) enum ScriptOp {
     Work(u64),
     /// Fails with an error that the handler catches.
     Declined,
-    /// Fails the first attempt, or the first two tries in a declared flow.
+    /// Fails its first two tries.
     Flaky,
     /// Panics during the job's first few claims, like a bug that is fixed later.
     Mistake,
@@ -46,7 +46,6 @@ pub(super) struct Script {
     /// before the next stage.
     pub(super) joins: Vec<Vec<ScriptBranch>>,
     pub(super) ending: ScriptEnding,
-    pub(super) is_declared: bool,
 }
 
 impl Script {
@@ -81,7 +80,6 @@ impl Script {
         Self {
             joins: vec![vec![steps.map(|(name, op)| (name.into(), op)).into()]],
             ending: ScriptEnding::Succeed,
-            is_declared: false,
         }
     }
 }
@@ -102,7 +100,7 @@ impl Generator {
             (1 | 2, Some(next)) => ScriptEnding::Continue(next),
             _ => ScriptEnding::Succeed,
         };
-        Script { joins, ending, is_declared: self.rng.bool() }
+        Script { joins, ending }
     }
 
     fn successor(&mut self) -> Option<AttemptAction> {

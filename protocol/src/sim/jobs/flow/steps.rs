@@ -1,4 +1,4 @@
-//! Runs a script through the attempt's journal, as a handler does through its `JobContext`.
+//! Runs a script through the attempt's journal, as a handler does through its `FlowContext`.
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -12,8 +12,7 @@ use super::script::{Script, ScriptBranch, ScriptEnding, ScriptOp, TIMEOUT_MS};
 use crate::flow::notes::{FailureKind, StepFailure};
 use crate::flow::polls::WAIT_SNOOZE;
 use crate::flow::{
-    AfterTry, CONTINUE_STEP, Circumstances, Fault, FlowStop, Origin, RetryRule, StepKind,
-    StepLookup,
+    AfterTry, CONTINUE_STEP, Circumstances, Fault, FlowStop, RetryRule, StepKind, StepLookup,
 };
 use crate::job::encoding::MailKind;
 use crate::job::{AttemptEnd, JobSpec, RetryPolicy};
@@ -99,7 +98,7 @@ struct ScriptStep<'a> {
 impl ScriptStep<'_> {
     /// Returns the result of the step, or the message of its handled failure.
     async fn run(self, op: &ScriptOp) -> Result<Arc<str>, AttemptEnd> {
-        let (job, is_declared) = (&self.attempt.job, self.attempt.journal().is_declared());
+        let job = &self.attempt.job;
         let source = match op {
             ScriptOp::Receive { .. } => Some(MailSource(MailKind::Signal.encode("go"))),
             ScriptOp::Await(step) => Some(MailSource::of_step(step, ChildKind::Attached)),
@@ -107,7 +106,7 @@ impl ScriptStep<'_> {
         };
         let value = match (self.reach(source.clone()).await, op) {
             (StepLookup::Result(json), _) => json,
-            (StepLookup::Failure(failure, _), _) => return Ok(failure.message.into()),
+            (StepLookup::Failure(failure), _) => return Ok(failure.message.into()),
             (StepLookup::Sleep(left), _) => {
                 self.pause(left).await;
                 "".into()
@@ -117,7 +116,7 @@ impl ScriptStep<'_> {
                 self.pause(Duration::from_millis(*ms)).await;
                 "".into()
             }
-            (_, ScriptOp::Declined | ScriptOp::Flaky) if is_declared => {
+            (_, ScriptOp::Declined | ScriptOp::Flaky) => {
                 let max_attempts = if matches!(op, ScriptOp::Flaky) { 3 } else { 2 };
                 if let Err(failure) = self.fail_twice(max_attempts).await {
                     return Ok(failure.message.into());
@@ -125,17 +124,8 @@ impl ScriptStep<'_> {
                 self.emit().await;
                 self.save(ChildKind::default(), &[]).await
             }
-            (_, ScriptOp::Declined) => return Ok(self.fail().into()),
-            (_, ScriptOp::Flaky) if job.attempt == 1 => {
-                self.emit().await;
-                return Err(AttemptEnd::Retry { error: self.fail(), after: None });
-            }
             (_, ScriptOp::Mistake) if job.token.0 < 4 => {
                 return Err(AttemptEnd::Panicked("a bug".into()));
-            }
-            (_, ScriptOp::Flaky) => {
-                self.emit().await;
-                self.save(ChildKind::default(), &[]).await
             }
             (_, ScriptOp::Mistake) => self.save(ChildKind::default(), &[]).await,
             (_, ScriptOp::Work(ms)) => {
@@ -159,10 +149,7 @@ impl ScriptStep<'_> {
     async fn reach(&self, source: Option<MailSource>) -> StepLookup {
         let Self { attempt, name, kind } = *self;
         attempt.journal().ask(&name.into()).expect("a valid script");
-        attempt
-            .journal()
-            .enter(attempt.now(), name, kind, Vec::new(), true)
-            .expect("a valid script");
+        attempt.journal().enter(attempt.now(), name, kind).expect("a valid script");
         attempt.journal().expect(name, Vec::from_iter(source), 0);
         self.wait_until_unparked().await;
         let found = attempt.journal().take(attempt.now(), name, kind).expect("a valid script");
@@ -207,17 +194,8 @@ impl ScriptStep<'_> {
         pending().await
     }
 
-    /// Records a failure. Like a result, the message is unique to the attempt, so a rerun of the
-    /// step is detectable.
-    fn fail(&self) -> String {
-        let message = format!("declined under {}", self.attempt.job.token.0);
-        let failure =
-            StepFailure { message: message.clone(), kind: FailureKind::Retry, delay_ms: None };
-        self.attempt.journal().fail(self.name, failure, Origin::Unknown);
-        message
-    }
-
-    /// Makes the first two tries of a declared step, which fail. Returns any final failure.
+    /// Makes the first two tries of a step, which fail. Returns any final failure, whose message is
+    /// unique to the attempt, so that a rerun of the step is detectable.
     async fn fail_twice(&self, max_attempts: u32) -> Result<(), StepFailure> {
         let Self { attempt, name, .. } = *self;
         let rule = RetryRule { max_attempts, policy: RetryPolicy::default() };

@@ -11,9 +11,7 @@ use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::Script;
 use super::steps::handle;
-use crate::flow::{
-    BranchAction, EventTimesQuery, FlowStop, Idle, Origin, OutsideAwaits, ResidencyPlan,
-};
+use crate::flow::{BranchAction, EventTimesQuery, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
 use crate::job::{AttemptEnd, Disposition, RetryPolicy};
 use crate::jobs::executor::Input;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
@@ -34,9 +32,6 @@ pub(super) async fn run(
         if emit::resume(&attempt, has_output).await.is_err() {
             return store_failure();
         }
-    }
-    if script.is_declared {
-        attempt.journal().declare();
     }
     let end = supervise(&attempt, &script).await;
     attempt.is_concluding.set(true);
@@ -69,7 +64,7 @@ fn store_failure() -> AttemptEnd {
 
 fn failed(attempt: &FlowAttempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
     let mut journal = attempt.journal();
-    let blame = journal.blame(&end, Origin::Unknown, "");
+    let blame = journal.blame(&end);
     match journal.disposition(&attempt.job, policy, &end) {
         Disposition::Dead(error) if journal.give_up(blame) => AttemptEnd::Halted(error),
         _ => end,
@@ -106,14 +101,13 @@ async fn supervise(attempt: &FlowAttempt, script: &Script) -> AttemptEnd {
         let is_stopping = attempt.is_cancelled.get();
         let idle = Idle {
             outside_awaits: OutsideAwaits::Absent,
-            limit: None,
             is_stopping,
             has_hints: attempt.has_hints.get(),
         };
         let stay = attempt.journal().branches.stay(attempt.now(), idle);
         match stay {
             Some(stay) if linger(attempt, stay).await => {}
-            _ => return attempt.journal().branches.suspend(attempt.now(), attempt.now(), idle).0,
+            _ => return attempt.journal().branches.suspend(attempt.now(), idle).0,
         }
     }
 }

@@ -25,7 +25,7 @@ impl TableRow {
 
     /// Returns `true` if the job is in a state in which mail can wake it.
     pub(crate) fn awaits_mail(&self) -> bool {
-        self.state == JobState::Scheduled || (self.state == JobState::Failed && self.is_declared)
+        matches!(self.state, JobState::Scheduled | JobState::Failed)
     }
 
     pub(crate) fn is_undelivered(&self, entry: &MailEntry) -> bool {

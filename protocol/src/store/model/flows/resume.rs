@@ -39,7 +39,6 @@ impl Apply<ResumeFlow> for JobTable {
             run: row.run,
             fresh_run: row.fresh_run,
             version: row.version,
-            is_declared: row.is_declared,
             has_output: !row.output.is_empty(),
             has_compensations: row.mail.registered().next().is_some(),
             is_cancelled: row.is_cancelled && row.state == JobState::Running,

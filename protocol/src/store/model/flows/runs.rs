@@ -128,7 +128,6 @@ impl Apply<Rewind> for JobTable {
         let discarded = self.change(seq, |row| {
             row.run += 1;
             let discarded = row.steps.split_off(&m.from);
-            row.is_declared &= !row.steps.is_empty();
             discarded
         });
         self.discard(now, seq, discarded.unwrap_or_default());

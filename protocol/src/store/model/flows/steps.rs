@@ -96,7 +96,6 @@ impl Apply<SaveStep> for JobTable {
         }
         let saved = self.change(seq, |row| {
             let mut step = known.unwrap_or_else(|| row.new_step(now, m));
-            row.is_declared |= m.declares;
             if m.renews_attempts {
                 row.attempts = 1;
             }

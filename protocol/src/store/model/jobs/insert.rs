@@ -144,7 +144,6 @@ impl JobTable {
             run: 1,
             fresh_run: 1,
             version: 0,
-            is_declared: false,
             is_undone: false,
             steps: StepList::default(),
             mail: MailEntries::default(),

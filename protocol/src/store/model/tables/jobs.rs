@@ -82,7 +82,6 @@ pub(crate) struct TableRow {
     pub(crate) run: u32,
     pub(crate) fresh_run: u32,
     pub(crate) version: u32,
-    pub(crate) is_declared: bool,
     /// Whether an ancestor has been compensated, or was rewound to before it started this job. The
     /// job can then never be retried.
     pub(crate) is_undone: bool,

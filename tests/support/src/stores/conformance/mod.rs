@@ -298,9 +298,7 @@ cases! {
         flow_events_are_listed_in_order_with_wall_clock_times,
     }
     runs {
-        flow_stays_declared_until_a_rewind_leaves_no_step,
-        signal_wakes_a_failed_flow_only_if_the_flow_is_declared_and_not_halted,
-        every_kind_of_step_can_mark_its_flow_as_declared_for_all_runs,
+        signal_wakes_a_failed_flow_unless_it_is_halted,
         continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps,
         continued_flow_deduplicates_only_recent_signals,
         continuing_a_flow_restores_the_signals_that_its_handler_has_not_seen,

@@ -332,57 +332,18 @@ pub(super) async fn running_a_flow_early_ends_its_current_sleep_despite_an_earli
     }
 }
 
-pub(super) async fn every_kind_of_step_can_mark_its_flow_as_declared_for_all_runs(t: Subject) {
-    let a = begin(&t, (1..=5).map(spec)).await;
-    for first in [
-        step(claim(1, 1), "result"),
-        SaveStep::new(claim(2, 1), "sleep", StepValue::SleepMs(1)),
-        SaveStep::new(claim(3, 1), "wait", wait(&["signal a"], None, 9)),
-        SaveStep {
-            jobs: vec![claimed(9, &a)],
-            owner: Some(a.clone()),
-            ..step(claim(4, 1), "child")
-        },
-        SaveStep { version: Some(1), ..step(claim(5, 1), "version") },
-    ] {
-        let claim = first.claim;
-        let read = async || ask(&t.store, ReadFlow { job: claim.job }).await.unwrap();
-        ask(&t.store, step(claim, "unconverted")).await.unwrap();
-        assert!(!read().await.is_declared);
-        ask(&t.store, SaveStep { declares: true, ..first }).await.unwrap();
-        assert_eq!(next_run(&t, claim, 1).await, Continued::Done);
-        assert!(read().await.is_declared, "{claim:?}");
-    }
-}
-
-pub(super) async fn signal_wakes_a_failed_flow_only_if_the_flow_is_declared_and_not_halted(
-    t: Subject,
-) {
-    let a = begin(&t, (1..=6).map(spec)).await;
-    let kinds = [(true, 1_000_000 * MS), (false, 1_000_000 * MS), (true, Halted::DELAY)];
-    for (n, (declares, delay)) in (1..).zip(kinds.repeat(2)) {
-        let open = SaveStep::new(claim(n, 1), "w", wait(&["signal a"], None, 9));
-        ask(&t.store, SaveStep { declares, ..open }).await.unwrap();
-        if n <= 3 {
+pub(super) async fn signal_wakes_a_failed_flow_unless_it_is_halted(t: Subject) {
+    let a = begin(&t, (1..=4).map(spec)).await;
+    for (n, delay) in (1..).zip([1_000_000 * MS, Halted::DELAY].repeat(2)) {
+        ask(&t.store, SaveStep::new(claim(n, 1), "w", wait(&["signal a"], None, 9))).await.unwrap();
+        if n <= 2 {
             ask(&t.store, signal(n, "a", 1)).await.unwrap();
         }
         finish(&t.store, vec![ended(n, Disposition::GivenUp { delay, error: "503".into() })]).await;
     }
     assert_eq!(run(&t, &a).await, [id(1)]);
-    for n in 4..=6 {
+    for n in 3..=4 {
         ask(&t.store, signal(n, "a", 1)).await.unwrap();
     }
-    assert_eq!(run(&t, &a).await, [id(4)]);
-}
-
-pub(super) async fn flow_stays_declared_until_a_rewind_leaves_no_step(t: Subject) {
-    running(&t).await;
-    for name in ["a", "b"] {
-        ask(&t.store, SaveStep { declares: true, ..step(claim(1, 1), name) }).await.unwrap();
-    }
-    snooze(&t, claim(1, 1)).await;
-    for (run, from, is_declared) in [(1, "b", true), (2, "a", false)] {
-        assert_eq!(rewind(&t, 1, run, from).await, Rewound::Done);
-        assert_eq!(flow(&t).await.is_declared, is_declared);
-    }
+    assert_eq!(run(&t, &a).await, [id(3)]);
 }

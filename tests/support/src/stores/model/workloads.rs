@@ -233,9 +233,9 @@ pub(super) fn flow_step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Claim(ClaimDue { owner: a(), max: 3, start: 3, except: Arc::default() })),
         2 => (1_u64..5).prop_map(Step::Wait),
         3 => (few(), select(vec!["a", "b"]), 0_u64..3).prop_map(|(job, name, n)| Step::Signal(signal(job, name, n))),
-        5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![0, 999, 999]), any::<bool>()).prop_map(
-            |(n, name, sources, ms, room, declares)| {
-                Step::Save(SaveStep { declares, ..SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)) })
+        5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![0, 999, 999])).prop_map(
+            |(n, name, sources, ms, room)| {
+                Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)))
             }
         ),
         5 => (few(), select(vec!["x", "y", "z"]), ties, 1_usize..3, any::<bool>()).prop_map(|(n, name, tie, count, renews_attempts)| {
