@@ -182,56 +182,52 @@ mod manual {
     struct ServiceTransactions;
 }
 
-/// Fair cooperative scheduling for any actix program.
-///
-/// These types limit how long an actor or a group of futures runs before it yields, so that one
-/// busy actor cannot starve the others on its thread. A node's own actors use them too.
-pub mod fair {
-    pub use meshwork_actors::runtime::fair::{
-        BlockingPool, Budget, Charged, ChargedExt, ExecutorOptions, FairContext, FairExecutor,
-        FairHandle, FairLife, Gone, Refused, Restarts, StartFair, TenantKey, TenantSet, TurnStats,
-        give_way,
-    };
-    pub use meshwork_protocol::fair::{Ledger, Usage};
-}
-mod client;
-mod handle;
-mod links;
-pub mod live;
-#[cfg(feature = "logs")]
-pub mod logs;
-#[cfg(feature = "metrics")]
-pub mod metrics;
-mod node;
-#[cfg(feature = "otel")]
-pub mod otel;
-#[cfg(target_os = "linux")]
-pub mod passes;
-pub mod sql;
-pub mod testing;
-#[cfg(feature = "web")]
-pub mod web;
-mod wiring;
-
 pub mod actors;
 pub mod admin;
+
 pub mod encryption;
+pub mod fair;
 pub mod flows;
 pub mod handlers;
 pub mod jobs;
 pub mod limits;
+pub mod live;
+#[cfg(feature = "logs")]
+pub mod logs;
 pub mod membership;
 pub mod messages;
+#[cfg(feature = "metrics")]
+pub mod metrics;
 pub mod monitoring;
+#[cfg(feature = "otel")]
+pub mod otel;
+#[cfg(target_os = "linux")]
+pub mod passes;
 #[cfg(feature = "periodic")]
 pub mod periodic;
-pub mod plumbing;
 pub mod setup;
+pub mod sql;
 pub mod stores;
+pub mod testing;
+#[cfg(feature = "web")]
+pub mod web;
+
+#[cfg(feature = "cli")]
+mod binary;
+#[cfg(feature = "cli")]
+mod cli;
+mod client;
+#[cfg(feature = "cli")]
+mod demo;
+mod handle;
+mod node;
+mod wiring;
 
 pub use actors::actor::{DurableActor, DurableContext, Handles};
 pub use actors::singleton::{Singleton, SingletonContext};
 pub use actors::singleton_message::SingletonMessage;
+#[cfg(feature = "cli")]
+pub use binary::run_cli;
 pub use client::Client;
 pub use flows::children::{Child, Children};
 pub use flows::events::FirstOf;
@@ -261,13 +257,6 @@ pub use node::{Mesh, MeshBuilder, ShutdownReport, StartError};
 #[cfg(feature = "periodic")]
 pub use periodic::cron::Schedule;
 pub use stores::store::Store;
-
-// The internals that the binary uses.
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub use node::commands;
-#[doc(hidden)]
-pub use {monitoring::overview::Overviews, node::control};
 
 /// The names that a job, a flow and a durable actor need: `use meshwork::prelude::*`.
 ///

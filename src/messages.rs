@@ -27,7 +27,7 @@
 //! ```
 
 pub use meshwork_actors::jobs::deque_owner::DequeOwner;
-pub use meshwork_actors::jobs::messages::{Await, SubscribeJobs};
+pub use meshwork_actors::jobs::messages::Await;
 pub use meshwork_actors::membership::membership_store::MembershipStore;
 pub use meshwork_actors::membership::messages::{OwnerOf, SubscribeMembership};
 pub use meshwork_actors::membership::ring_keeper::RingKeeper;

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
-use meshwork::MeshBuilder;
 use meshwork_protocol::id::NodeId;
 
+use crate::MeshBuilder;
 use crate::cli::database::Database;
 use crate::cli::http::HttpArgs;
 use crate::cli::jobs::args::{
@@ -298,7 +298,7 @@ pub(crate) struct NodeArgs {
 
     /// Exit once no job is running or due here, or becomes due within TIME [default: 0s]
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "0s")]
-    #[arg(value_parser = meshwork::setup::parse_duration)]
+    #[arg(value_parser = crate::setup::parse_duration)]
     pub(crate) until_idle: Option<Duration>,
 
     /// Print the effective settings as TOML and exit

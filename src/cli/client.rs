@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
-use meshwork::control::ndjson::{read_line, to_line};
-use meshwork::control::protocol::{ControlRequest, ControlResponse, RequestLine};
-use meshwork::control::socket::{default_path, runtime_folder};
 use meshwork_actors::platform::local_socket::{self, ClientStream};
 use tokio::io::{AsyncWriteExt, BufReader};
 
 use crate::cli::args::WhichNode;
 use crate::cli::{hints, output};
+use crate::node::control::ndjson::{read_line, to_line};
+use crate::node::control::protocol::{ControlRequest, ControlResponse, RequestLine};
+use crate::node::control::socket::{default_path, runtime_folder};
 
 /// The timeout for a node to accept the connection and respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

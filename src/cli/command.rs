@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use futures_util::FutureExt;
-use meshwork::prelude::*;
-use meshwork::{MeshBuilder, ShutdownReport, commands};
 use meshwork_protocol::job::RESULT_BYTES_MAX;
 use meshwork_protocol::job::encoding::phrases::{COMMAND_STOPPED, HANDLER_TIMED_OUT_AFTER};
 use serde::{Deserialize, Serialize};
@@ -24,6 +22,9 @@ use tokio::sync::watch;
 use crate::cli::process_group::{self, Group};
 use crate::cli::run_settings::RunSettings;
 use crate::cli::systemd;
+use crate::handlers::options::TIMEOUT_DEFAULT;
+use crate::prelude::*;
+use crate::{MeshBuilder, ShutdownReport};
 
 /// The exit status with which a command fails its job permanently. It is `EX_DATAERR` of
 /// `sysexits.h`.
@@ -58,15 +59,16 @@ struct CommandDrain {
 impl ShellCommands {
     /// Registers one handler for each command.
     pub(crate) fn register(node: MeshBuilder, run: &RunSettings) -> (MeshBuilder, Self) {
-        let grace =
-            if run.commands.is_empty() { Duration::ZERO } else { commands::cancel_grace(&node) };
+        let grace = if run.commands.is_empty() { Duration::ZERO } else { node.config.cancel_grace };
         let (drain, limit) = (Arc::<CommandDrain>::default(), run.timeout);
         let node = run.commands.iter().fold(node, |node, run| {
             let (command, drain) = (run.command.clone(), drain.clone());
             let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
             // The handler enforces the timeout itself. A timeout enforced by the node would drop
             // the attempt and lose the captured stderr.
-            node.job_named(run.kind.as_str(), handler, commands::self_timed())
+            let mut options = JobOptions::new();
+            options.is_self_timed = true;
+            node.job_named(run.kind.as_str(), handler, options)
         });
         (node, Self { drain, grace })
     }
@@ -129,7 +131,7 @@ async fn attempt(
             runbook = "docs/runbook/nodes.md#system-limits",
             "failed to start a job's command; retrying later, unless the job is at-most-once",
         );
-        commands::node_error(SPAWN_BACKOFF, format!("failed to start the command: {error}"))
+        JobError::not_started(SPAWN_BACKOFF, format!("failed to start the command: {error}"))
     })?;
     let (mut stdin, stdout, stderr) = group.take_pipes().expect("they are piped");
     let (mut result, mut complaint) = (Vec::new(), Vec::new());
@@ -142,7 +144,7 @@ async fn attempt(
         tokio::try_join!(read_result(stdout, &mut result), read_tail(stderr, &mut complaint))
             .map(drop)
     };
-    let limit = commands::timeout(&cx, limit);
+    let limit = cx.0.job.spec.overrides.timeout.or(limit).unwrap_or(TIMEOUT_DEFAULT);
     match supervise(&mut group, write, read, limit, &drain, &cx).await? {
         CommandEnd::Exited(status) => outcome(status, result, &complaint),
         CommandEnd::TimedOut => {
@@ -151,7 +153,7 @@ async fn attempt(
         }
         // Run the job again whatever the exit status, because a script may exit with 0 on SIGTERM
         // although its work is unfinished.
-        CommandEnd::Drained => Err(commands::node_error(
+        CommandEnd::Drained => Err(JobError::not_started(
             Duration::ZERO,
             with_stderr(format!("{COMMAND_STOPPED}because its node shut down"), &complaint),
         )),

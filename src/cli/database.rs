@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::str::FromStr;
 
 use actix_rt::System;
-use meshwork::stores::{PostgresOptions, SqliteOptions};
-use meshwork::{Client, Store};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, is_connection_string};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::output;
+use crate::stores::{PostgresOptions, SqliteOptions};
+use crate::{Client, Store};
 
 /// The environment variable that names the database of a node or command. A flag overrides it.
 const VARIABLE: &str = "MESHWORK_STORE";

@@ -7,10 +7,11 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meshwork::{Job, JobError};
 use meshwork_actors::platform::files::path_from_bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3;
+
+use crate::{Job, JobError};
 
 /// Bytes read at a time.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use actix_rt::System;
-use meshwork::control::ndjson::to_line;
-use meshwork::setup::{Finding, Severity};
 use meshwork_actors::platform::require_passes;
 
 use crate::cli::args::DoctorArgs;
 use crate::cli::{output, settings, text};
+use crate::node::control::ndjson::to_line;
+use crate::setup::{Finding, Severity};
 
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     if args.passes.is_some()
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     };
     #[cfg(target_os = "linux")]
     let builder = match &args.passes {
-        Some(directory) => builder.passes(meshwork::passes::Passes::builder(directory)),
+        Some(directory) => builder.passes(crate::passes::Passes::builder(directory)),
         None => builder,
     };
     let found = System::new().block_on(builder.diagnose());

@@ -6,12 +6,13 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use meshwork::JobId;
-use meshwork::admin::JobQuery;
-use meshwork::commands::ScheduleAdmin;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreResult;
+
+use crate::JobId;
+use crate::admin::JobQuery;
+use crate::periodic::admin::ScheduleAdmin;
 
 /// Finds the subcommand. `--log-format` is the only option with a separate value that can precede it.
 pub(crate) fn command_name(args: &[OsString]) -> Option<&str> {

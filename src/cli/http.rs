@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use meshwork::web::{Access, Listener, WebError};
+
+use crate::web::{Access, Listener, WebError};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use actix_rt::System;
-use meshwork::Store;
-use meshwork::stores::{Migrated, PostgresOptions, migrate};
 use meshwork_actors::store::postgres::{
     SCHEMA_DEFAULT, migration_sql, migration_sql_in_transaction,
 };
 use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
 use serde_json::json;
 
+use crate::Store;
 use crate::cli::args::MigrateArgs;
 use crate::cli::database::Database;
 use crate::cli::{output, text};
+use crate::stores::{Migrated, PostgresOptions, migrate};
 
 /// The environment variable of the setting `shared_file`. Table names cannot change later, so this
 /// command must choose the same ones as the nodes.

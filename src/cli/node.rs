@@ -6,11 +6,6 @@ use std::rc::Rc;
 
 use actix_rt::System;
 use futures_util::{Stream, StreamExt};
-use meshwork::control::service::{ControlService, Reload};
-use meshwork::control::socket::{self, BoundSocket, SocketError};
-use meshwork::membership::{Change, MembershipDelivery};
-use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
-use meshwork::{Delivery, Mesh, MeshBuilder, NodeId, StartError};
 use meshwork_actors::platform::require_passes;
 use meshwork_actors::platform::signals::Signal;
 
@@ -24,6 +19,11 @@ use crate::cli::settings;
 use crate::cli::signals::{self, ShutdownSignals};
 use crate::cli::systemd;
 use crate::cli::text;
+use crate::membership::{Change, MembershipDelivery};
+use crate::node::control::service::{ControlService, Reload};
+use crate::node::control::socket::{self, BoundSocket, SocketError};
+use crate::web::{self, Access, Dashboard, Listener, Serving, WebError};
+use crate::{Delivery, Mesh, MeshBuilder, NodeId, StartError};
 
 /// Runs the node.
 pub(crate) fn run(args: &NodeArgs) -> ExitCode {
@@ -72,7 +72,7 @@ async fn run_node(
     let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
     args.http.warn_of_single_token();
     warn_of_ignored_url(&builder);
-    let mut waiting = meshwork::commands::watch_start(&builder);
+    let mut waiting = builder.program.waiting.0.subscribe();
     let (builder, commands) = ShellCommands::register(builder, run);
     let builder = if run.commands.is_empty() { builder.job(digest::handle) } else { builder };
     let mut start = std::pin::pin!(builder.status_socket(None).start());
@@ -89,7 +89,7 @@ async fn run_node(
             return Ok(leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await);
         }
     };
-    let mut drain = meshwork::commands::watch_drain(&mesh);
+    let mut drain = mesh.watch_drain();
     // Subscribe before printing the first line, because a script that reads it may start a peer at
     // once.
     let members = mesh.events();
@@ -171,7 +171,8 @@ async fn bind_socket(args: &NodeArgs, id: &NodeId) -> Result<Option<BoundSocket>
 /// Warns if `DATABASE_URL` is set but the store is a local file. Hosting platforms set that
 /// variable, and discard local files at each deployment.
 fn warn_of_ignored_url(builder: &MeshBuilder) {
-    if let Some(file) = meshwork::commands::store_file(builder)
+    if builder.config.store.is_sqlite()
+        && let Some(file) = builder.config.store.text()
         && std::env::var_os("DATABASE_URL").is_some_and(|url| !url.is_empty())
     {
         tracing::warn!(

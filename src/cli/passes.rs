@@ -9,15 +9,16 @@ use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
 
-use meshwork::control::ndjson::to_line;
-use meshwork::passes::{
-    ClientSnapshot, InFlight, PassHost, PassRates, PassSnapshot, RunningPass, WorkerSnapshot,
-};
 use serde::Serialize;
 
 use crate::cli::args::PassesArgs;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, print, push};
+use crate::node::control::ndjson::to_line;
+use crate::passes::{
+    ClientSnapshot, InFlight, PassHost, PassSnapshot, RunningPass, WorkerSnapshot,
+};
+use meshwork_actors::passes::directory::snapshot::PassRates;
 
 /// The escape sequence that clears a terminal and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[H\x1b[2J";
@@ -203,7 +204,7 @@ fn span(us: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use meshwork::passes::{ClientIndex, Geometry, PassCounters, PassId, Presence, WorkerIndex};
+    use crate::passes::{ClientIndex, Geometry, PassCounters, PassId, Presence, WorkerIndex};
 
     use super::*;
 
@@ -260,7 +261,7 @@ mod tests {
                         closure: "resize".into(),
                         attempt: 1,
                         left_us: Some(250_000),
-                        progress: Some(meshwork::jobs::Progress::new(3, 10, "a.png")),
+                        progress: Some(crate::jobs::Progress::new(3, 10, "a.png")),
                     }),
                     ..worker(0, "w", Presence::Alive)
                 },

@@ -3,15 +3,16 @@
 
 use std::process::ExitCode;
 
-use meshwork::control::protocol::{ControlRequest, ControlResponse, Reloaded};
-use meshwork::setup::ConfigError;
-use meshwork::{Mesh, MeshBuilder, commands};
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
 use crate::cli::client::{self, ControlClient};
 use crate::cli::run_settings::RunSettings;
 use crate::cli::{settings, text};
+use crate::node::control::protocol::{ControlRequest, ControlResponse, Reloaded};
+use crate::setup::ConfigError;
+use crate::setup::config::schedules::ScheduleSetting;
+use crate::{Mesh, MeshBuilder};
 
 /// The settings that a reload applies.
 const RELOADED: [&str; 3] = ["key_file", "keys", "encryption"];
@@ -82,7 +83,8 @@ impl Reloader {
         }
         let keys = keyring.to_string();
         mesh.set_keyring(keyring).await?;
-        commands::reload_schedules(mesh, &builder).await;
+        let schedules = builder.config.schedules.iter().map(ScheduleSetting::declaration);
+        mesh.sweep_schedules(Some(schedules.collect())).await;
         let changed = now.iter().chain(before).filter(|it| before.contains(it) != now.contains(it));
         let changed = changed.map(|(key, _)| key.clone());
         let changed = changed.filter(|key| !key.starts_with("schedule."));

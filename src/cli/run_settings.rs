@@ -4,10 +4,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork::jobs::HandlerName;
 use serde_json::Value;
 
 use crate::cli::process_group::RUNS_MANY_LINES;
+use crate::jobs::HandlerName;
 
 /// A parsed `KIND=COMMAND` pair.
 #[derive(Clone, Debug)]
@@ -91,6 +91,6 @@ impl RunSettings {
 }
 
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let limit = meshwork::setup::parse_duration(text)?;
+    let limit = crate::setup::parse_duration(text)?;
     if limit.as_millis() > 0 { Ok(limit) } else { Err("the timeout must be at least 1ms".into()) }
 }

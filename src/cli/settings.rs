@@ -5,11 +5,12 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-use meshwork::setup::Setting;
-use meshwork::{Mesh, MeshBuilder, Store, commands};
 
 use crate::cli::database::{Database, FILE_DEFAULT};
 use crate::cli::run_settings::RunSettings;
+use crate::setup::Setting;
+use crate::setup::config::sources::apply_file_with;
+use crate::{Mesh, MeshBuilder, Store};
 
 /// The environment variable that names the settings file if `--config` is absent.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
@@ -163,10 +164,18 @@ pub(crate) fn configure(
     // give the node an id.
     let (mut builder, mut run) = (defaults(id)?.bind(""), RunSettings::default());
     if let Some(path) = file(config) {
-        let read = commands::settings_file(builder, &path, &mut |key, text| run.set(key, text));
-        builder = read.map_err(|e| e.to_string())?;
+        apply_file_with(&mut builder.config, &path, &mut |key, text| run.set(key, text))
+            .map_err(|e| e.to_string())?;
     }
     builder = builder.settings_env().map_err(|e| e.to_string())?;
-    builder = commands::fill_defaults(flags.apply(builder)?, BIND_DEFAULT);
+    builder = flags.apply(builder)?;
+    let config = &mut builder.config;
+    if config.bind.is_empty() {
+        // A node without an id takes a free port, so that several of them can share a machine.
+        config.bind = if config.id.is_empty() { "127.0.0.1:0" } else { BIND_DEFAULT }.into();
+    }
+    if config.id.is_empty() {
+        config.generate_id();
+    }
     Ok((builder, run))
 }

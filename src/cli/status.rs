@@ -3,14 +3,15 @@
 use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, Table};
-use meshwork::control::ndjson::to_line;
-use meshwork::control::protocol::{ControlRequest, ControlResponse, ControlStatus};
-use meshwork::monitoring::{AttentionKind, TenantMetrics, Urgency};
 use meshwork_protocol::overview::attention::{HALT_REMEDY, HALT_RUNBOOK};
 
 use crate::cli::args::StatusArgs;
 use crate::cli::client::{self, ControlClient};
 use crate::cli::text::{new_table, print, push};
+use crate::monitoring::{AttentionKind, Urgency};
+use crate::node::control::ndjson::to_line;
+use crate::node::control::protocol::{ControlRequest, ControlResponse, ControlStatus};
+use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
 
 const INSECURE: &str = "warning: insecure: any process that reaches this node can join\n";
 
@@ -214,9 +215,9 @@ fn tenants(tenants: &[TenantMetrics]) -> Table {
 mod tests {
     use std::collections::BTreeMap;
 
-    use meshwork::NodeId;
-    use meshwork::membership::{Generation, LocalHealth, Member, MemberState};
-    use meshwork::monitoring::Load;
+    use crate::NodeId;
+    use crate::membership::{Generation, LocalHealth, Member, MemberState};
+    use crate::monitoring::Load;
 
     use super::*;
 
@@ -232,7 +233,7 @@ mod tests {
             steal: addr(2),
             handlers: Default::default(),
             accusers: Default::default(),
-            tags: meshwork::membership::Tags::new([("zone", "eu")]).unwrap(),
+            tags: crate::membership::Tags::new([("zone", "eu")]).unwrap(),
         };
         let load =
             Load { queued: 7, stealable: 5, running: 4, slots: 4, service_us: 20_500, version: 1 };
@@ -247,14 +248,14 @@ mod tests {
             members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],
             round_trips_us: BTreeMap::from([(NodeId::new("b").unwrap(), 2_340)]),
             health: LocalHealth::new(0, false),
-            keys: meshwork::control::protocol::KeyringSummary::of(&Default::default()),
+            keys: crate::node::control::protocol::KeyringSummary::of(&Default::default()),
             insecure: true,
             load,
             counters: BTreeMap::from([("local_pops".into(), 12)]),
             store: Some(BTreeMap::from([("queued".into(), 0), ("running".into(), 4)])),
             unserved: BTreeMap::from([("archive".into(), 3)]),
             halted: BTreeMap::new(),
-            attention: Some(vec![meshwork::control::protocol::Problem {
+            attention: Some(vec![crate::node::control::protocol::Problem {
                 kind: "stuck_job".into(),
                 severity: Urgency::Critical,
                 message: "two\nlines".into(),

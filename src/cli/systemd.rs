@@ -7,8 +7,9 @@ use std::env;
 use std::time::Duration;
 
 use actix_rt::time::sleep;
-use meshwork::Mesh;
 use meshwork_actors::platform::network::send_local_datagram;
+
+use crate::Mesh;
 
 /// The environment variables that systemd sets for this service. A child process that inherited
 /// them would act as if it were the service.

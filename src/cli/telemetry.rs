@@ -15,7 +15,7 @@ use crate::cli::output::Log;
 /// A guard that exports the remaining spans when dropped.
 pub(crate) struct Telemetry {
     #[cfg(feature = "otel")]
-    provider: Option<meshwork::otel::SdkTracerProvider>,
+    provider: Option<crate::otel::SdkTracerProvider>,
 }
 
 impl Telemetry {
@@ -40,9 +40,9 @@ impl Telemetry {
         #[cfg(feature = "otel")]
         {
             let provider =
-                |name| meshwork::otel::provider("meshwork").map_err(|e| format!("{name}: {e}"));
+                |name| crate::otel::provider("meshwork").map_err(|e| format!("{name}: {e}"));
             let provider = variable.map(provider).transpose()?;
-            subscriber.with(provider.as_ref().map(meshwork::otel::layer)).init();
+            subscriber.with(provider.as_ref().map(crate::otel::layer)).init();
             Ok(Self { provider })
         }
         #[cfg(not(feature = "otel"))]

@@ -89,10 +89,8 @@ impl Client {
         Self::over(ClientConnection::open(store, false, wait).await?).await
     }
 
-    /// Connects on behalf of the binary's commands. If `may_upgrade` is set, upgrades an older
-    /// schema as a node would.
-    #[doc(hidden)]
-    pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
+    /// Connects. If `may_upgrade` is set, upgrades an older schema as a node would.
+    pub(crate) async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
         Self::over(ClientConnection::open(store, may_upgrade, Duration::ZERO).await?).await
     }
 
@@ -116,7 +114,7 @@ impl Client {
         self.own.connection.close().await;
     }
 
-    /// Returns the store, for the commands of the binary.
+    /// Returns the store, for meshwork's own commands and tests.
     #[doc(hidden)]
     pub fn store(&self) -> &StoreHandle {
         &self.own.connection.store

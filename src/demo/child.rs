@@ -10,12 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::System;
-use meshwork::control::ndjson::{read_line_blocking, write_line};
-use meshwork::control::protocol::{Arrangement, ControlResponse, DemoPeer};
-use meshwork::control::service::{ControlService, ResponseSender, addresses};
-use meshwork::control::socket;
-use meshwork::testing::{Link, LinkTable};
-use meshwork::{Mesh, NodeId, StartError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -23,6 +17,12 @@ use crate::cli::database::Database;
 use crate::cli::digest;
 use crate::cli::output;
 use crate::demo::regions;
+use crate::node::control::ndjson::{read_line_blocking, write_line};
+use crate::node::control::protocol::{Arrangement, ControlResponse, DemoPeer};
+use crate::node::control::service::{ControlService, ResponseSender, addresses};
+use crate::node::control::socket;
+use crate::testing::{Link, LinkTable};
+use crate::{Mesh, NodeId, StartError};
 
 /// The capacity of the request queue. It is many times the number of requests that the parent keeps
 /// in flight.

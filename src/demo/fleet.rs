@@ -8,14 +8,14 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use actix_rt::time::timeout;
-use meshwork::control::ndjson::{read_line, to_line};
-use meshwork::control::protocol::{ControlResponse, RequestLine};
 use tokio::io::{AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::process_group::detach;
 use crate::demo::child::Setup;
+use crate::node::control::ndjson::{read_line, to_line};
+use crate::node::control::protocol::{ControlResponse, RequestLine};
 
 /// The maximum number of unread events from all nodes. Beyond it, their pipes fill up and their
 /// writes block.

@@ -8,11 +8,11 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use meshwork::control::protocol::ControlJobEvent;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 
 use crate::cli::digest::FileDigest;
+use crate::node::control::protocol::ControlJobEvent;
 
 /// The outcome of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -25,8 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::System;
-use meshwork::web::{self, Dashboard};
-use meshwork::{JobId, NodeId};
 use meshwork_actors::platform::files::private_folder_permissions;
 
 use crate::cli::args::DemoArgs;
@@ -43,6 +41,8 @@ use crate::demo::run::{DemoRun, KillAt, RunError, RunParts};
 use crate::demo::screen::{Screen, ScreenOptions};
 use crate::demo::verify::{ReferenceDigests, Verification, verify};
 use crate::demo::work::DemoWorkload;
+use crate::web::{self, Dashboard};
+use crate::{JobId, NodeId};
 
 /// The exit status if the output pipe is closed. It matches termination by SIGPIPE.
 const OUTPUT_CLOSED: u8 = 128 + 13;

@@ -4,13 +4,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
-use meshwork::monitoring::{HealthCheck, HealthReport, Sample};
-use meshwork::web::source::{Observation, Source};
-use meshwork::{JobId, Overviews, StoreError};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::StoreResult;
 use tokio::sync::{mpsc, oneshot};
+
+use crate::monitoring::overview::Overviews;
+use crate::monitoring::{HealthCheck, HealthReport, Sample};
+use crate::web::source::{Observation, Source};
+use crate::{JobId, StoreError};
 
 /// The maximum number of page actions queued for the run. Further HTTP requests wait for space.
 const ACTIONS_MAX: usize = 16;

@@ -428,7 +428,7 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use meshwork::control::protocol::ControlJobEvent;
+    use crate::node::control::protocol::ControlJobEvent;
 
     fn run() -> (Conditions, RunLedger) {
         let names = ["us-east-1", "us-west-2"].map(String::from).to_vec();

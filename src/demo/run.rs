@@ -11,19 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, Interval, interval, timeout};
-use meshwork::JobId;
-use meshwork::admin::JobRow;
-use meshwork::control::protocol::{
-    Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus, JobRequest,
-    RequestLine,
-};
-use meshwork::control::service::now_us;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CountJobs, Lookup};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
+use crate::JobId;
+use crate::admin::JobRow;
 use crate::cli::digest::Digest;
 use crate::cli::signals::ShutdownSignals;
 use crate::demo::fleet::{Fleet, ProcessEvent};
@@ -33,6 +28,11 @@ use crate::demo::plan::PlannedBatch;
 use crate::demo::report::grouped;
 use crate::demo::screen::Screen;
 use crate::demo::tenants::TenantPlan;
+use crate::node::control::protocol::{
+    Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus, JobRequest,
+    RequestLine,
+};
+use crate::node::control::service::now_us;
 
 /// The maximum number of enqueue requests in flight per node.
 const UNANSWERED_MAX: usize = 4;
@@ -358,7 +358,7 @@ impl DemoRun {
         {
             let job = |seq: &usize| JobRequest {
                 id: Some(self.parts.ledger.jobs[*seq].id),
-                handler: <Digest as meshwork::Job>::NAME.into(),
+                handler: <Digest as crate::Job>::NAME.into(),
                 arguments: serde_json::to_value((self.parts.job)(*seq))
                     .expect("a digest's arguments are JSON"),
                 key: None,

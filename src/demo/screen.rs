@@ -9,11 +9,11 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
-use meshwork::control::protocol::Change;
 
 use crate::cli::no_color;
 use crate::cli::text::fit;
 use crate::demo::report::{counted, grouped};
+use crate::node::control::protocol::Change;
 
 /// The maximum number of steals printed individually per [`STEAL_LINES_EVERY`]. The rest are
 /// summarized in one line.

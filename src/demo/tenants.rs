@@ -1,7 +1,7 @@
 //! Schedules the jobs of `--tenants`. The small tenant first runs some jobs alone, one at a time. Then the
 //! large tenant enqueues 100 times as many at once, while the small tenant keeps enqueueing.
 
-use meshwork::Tenant;
+use crate::Tenant;
 
 /// The number of jobs that the large tenant runs for each job that the small tenant runs alongside
 /// it.

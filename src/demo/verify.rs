@@ -4,10 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use meshwork::admin::JobRow;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 
+use crate::admin::JobRow;
 use crate::cli::digest::{FileDigest, digest_file};
 use crate::demo::ledger::{DigestOutcome, RunLedger};
 
@@ -174,7 +174,7 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use meshwork::control::protocol::ControlJobEvent;
+    use crate::node::control::protocol::ControlJobEvent;
 
     fn id(n: u8) -> JobId {
         JobId::from_bytes([n; 16])

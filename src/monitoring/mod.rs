@@ -17,12 +17,12 @@
 //! }
 //! ```
 
+mod health;
 pub(crate) mod overview;
 pub(crate) mod sample;
 
 pub use meshwork_actors::jobs::messages::{JobDelivery, JobEvent};
 pub use meshwork_actors::runtime::metrics::MetricsSnapshot;
-pub use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
 pub use meshwork_protocol::activity::{
     Activity, ByName, ByPeer, Flow as JobCounters, GossipActivity, Histogram, JobActivity, Runs,
 };
@@ -32,5 +32,5 @@ pub use meshwork_protocol::overview::{
     Workload,
 };
 
+pub use self::health::{HealthCheck, HealthReport};
 pub use self::sample::Sample;
-pub use crate::node::{HealthCheck, HealthReport};

@@ -10,9 +10,7 @@
 //! - `builder`: [`MeshBuilder`], which collects the configuration and starts the node.
 
 mod builder;
-#[cfg(feature = "cli")]
-pub mod commands;
-pub mod control;
+pub(crate) mod control;
 mod diagnose;
 mod handle;
 mod lifecycle;
@@ -21,7 +19,6 @@ mod tasks;
 
 pub use builder::MeshBuilder;
 pub(crate) use handle::context::OwnMesh;
-pub use handle::health::{HealthCheck, HealthReport};
 pub use handle::mesh::Mesh;
 #[cfg(feature = "web")]
 pub use handle::reading::{MemberView, Reading};

@@ -43,16 +43,13 @@ pub use meshwork_actors::passes::client::pass::{
 };
 pub use meshwork_actors::passes::client::{
     CallError, ClientOptions, InlinePoller, PassClient, Prepared, PreparedBatch,
-    Sink as CompletionSink,
 };
 pub use meshwork_actors::passes::directory::host::{JoinError, PassHost};
 pub use meshwork_actors::passes::directory::process::ProcessIdentity;
-pub use meshwork_actors::passes::directory::recovery::{
-    ReclaimReport, ReclaimerOptions, WorkerSeen,
-};
+use meshwork_actors::passes::directory::recovery::ReclaimerOptions;
+pub use meshwork_actors::passes::directory::recovery::WorkerSeen;
 pub use meshwork_actors::passes::directory::snapshot::{
-    ClientSnapshot, InFlight, PassCounters, PassRates, PassSnapshot, Presence, RunningPass,
-    WorkerSnapshot,
+    ClientSnapshot, InFlight, PassCounters, PassSnapshot, Presence, RunningPass, WorkerSnapshot,
 };
 pub use meshwork_actors::passes::memory::error::OpenError;
 pub use meshwork_actors::passes::memory::progress::PassProgress;
@@ -66,7 +63,7 @@ pub use meshwork_actors::passes::watchdog::Watchdog;
 pub use meshwork_actors::passes::worker::registry::{
     Closure as PassClosure, PassCall, PassPlace, PassRegistry, PassReply, RegisterError, Registered,
 };
-pub use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
+use meshwork_actors::passes::worker::thread::WorkerOptions;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
 use meshwork_actors::runtime::task::spawn;
@@ -401,6 +398,7 @@ impl PassWorkers {
 
     /// Returns a description of the pass actors and their connections, or `None` if these actors
     /// were started by a node.
+    #[doc(hidden)]
     pub fn wiring(&self) -> Option<&WiringRecord> {
         self.0.standalone.as_ref().map(|standalone| &standalone.record)
     }

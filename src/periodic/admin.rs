@@ -33,7 +33,7 @@ type ChangeResult<T> = Result<T, ScheduleChangeError>;
 
 /// The outcome of a manual trigger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Triggered {
+pub(crate) enum Triggered {
     /// This job was stored.
     Enqueued(JobId),
     /// Nothing was stored, because this unfinished job already holds the new job's unique key.
@@ -44,14 +44,14 @@ pub enum Triggered {
 
 impl Triggered {
     /// Returns the id of the job.
-    pub fn job(self) -> JobId {
+    pub(crate) fn job(self) -> JobId {
         let (Self::Enqueued(job) | Self::Duplicate(job) | Self::Pending(job)) = self;
         job
     }
 
     /// Returns the name of the outcome in JSON output.
     #[cfg(feature = "web")]
-    pub fn outcome(self) -> &'static str {
+    pub(crate) fn outcome(self) -> &'static str {
         match self {
             Self::Enqueued(_) => "enqueued",
             Self::Duplicate(_) => "duplicate",
@@ -62,11 +62,11 @@ impl Triggered {
 
 /// The operations on the schedules of a store.
 #[derive(Clone, Copy)]
-pub struct ScheduleAdmin<'a>(pub &'a StoreHandle);
+pub(crate) struct ScheduleAdmin<'a>(pub &'a StoreHandle);
 
 impl ScheduleAdmin<'_> {
     /// Returns all schedules, ordered by name.
-    pub async fn list(self) -> StoreResult<Vec<ScheduleStatus>> {
+    pub(crate) async fn list(self) -> StoreResult<Vec<ScheduleStatus>> {
         let mut all = self.statuses().await?;
         let stored = self.stored_jobs(all.iter().filter_map(|it| it.last_job).collect()).await?;
         for status in &mut all {
@@ -98,7 +98,12 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Adds a schedule, or replaces the one of that name. Returns whether anything changed.
-    pub async fn add(self, name: &str, schedule: &Schedule, job: Template) -> ChangeResult<bool> {
+    pub(crate) async fn add(
+        self,
+        name: &str,
+        schedule: &Schedule,
+        job: Template,
+    ) -> ChangeResult<bool> {
         // Schedules follow the same naming rule as handlers.
         HandlerName::new(name)?;
         let definition =
@@ -131,7 +136,7 @@ impl ScheduleAdmin<'_> {
 
     /// Removes the schedules called `name` that no running node declares. Returns `false` if there is
     /// no schedule of that name, and fails if all of them are declared.
-    pub async fn remove(self, name: &str) -> ChangeResult<bool> {
+    pub(crate) async fn remove(self, name: &str) -> ChangeResult<bool> {
         let (rows, records, _) = self.named(name).await?;
         let (undeclared, refusal) = self.undeclared(&records).await?;
         let mut has_removed = self.update_all(&undeclared, |_, _| None).await?;
@@ -147,7 +152,7 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Pauses or resumes a schedule. Returns whether its state changed.
-    pub async fn set_paused(self, name: &str, is_paused: bool) -> ChangeResult<bool> {
+    pub(crate) async fn set_paused(self, name: &str, is_paused: bool) -> ChangeResult<bool> {
         let set = |mut record: ScheduleRecord, now_ms| {
             record.set_paused(is_paused, now_ms);
             Some(record)
@@ -160,7 +165,11 @@ impl ScheduleAdmin<'_> {
     /// If the schedule's record contains its job, that job is enqueued here. Otherwise only a node
     /// that declares the schedule in code can create the job. This method then awaits `wake_node`,
     /// and waits for such a node if one is running.
-    pub async fn trigger(self, name: &str, wake_node: impl Future) -> ChangeResult<Triggered> {
+    pub(crate) async fn trigger(
+        self,
+        name: &str,
+        wake_node: impl Future,
+    ) -> ChangeResult<Triggered> {
         let mut records = self.existing(name).await?;
         let leases = self.0.call(Leases).await?;
         let is_live = |node: &NodeId| leases.iter().any(|lease| lease.owner.node == *node);

@@ -57,7 +57,7 @@ fn advice(expression: &str) -> Option<&'static str> {
 }
 
 /// Returns the time zone from the system's database, which may be newer, or else from the bundled one.
-pub fn time_zone(name: &str) -> Option<TimeZone> {
+pub(crate) fn time_zone(name: &str) -> Option<TimeZone> {
     TimeZone::get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).ok()
 }
 

@@ -14,16 +14,13 @@
 //! }
 //! ```
 
-#[cfg_attr(not(feature = "cli"), allow(unreachable_pub, reason = "exported for the binary"))]
 pub(crate) mod admin;
-#[cfg_attr(not(feature = "cli"), allow(unreachable_pub, reason = "exported for the binary"))]
 pub(crate) mod cron;
 pub(crate) mod declaration;
 pub(crate) mod error;
 mod program;
 pub(crate) mod scheduler;
 pub(crate) mod status;
-#[cfg_attr(not(feature = "cli"), allow(unreachable_pub, reason = "exported for the binary"))]
 pub(crate) mod template;
 
 pub use meshwork_protocol::schedule::{CatchUp, ScheduleSource};

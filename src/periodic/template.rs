@@ -12,7 +12,7 @@ const STORED_JOB_BYTES_MAX: usize = 16 << 10;
 
 /// A validated job that can be enqueued repeatedly.
 #[derive(Clone, Debug)]
-pub struct Template {
+pub(crate) struct Template {
     pub(super) handler: HandlerName,
     pub(super) json: String,
 }
@@ -20,7 +20,7 @@ pub struct Template {
 impl Template {
     /// Parses a job in the JSON form, or returns the reason why it cannot be scheduled.
     #[cfg(feature = "settings")]
-    pub fn parse(json: &str) -> Result<Self, String> {
+    pub(crate) fn parse(json: &str) -> Result<Self, String> {
         let job = read(json)?;
         if ["id", "delay", "at"].iter().any(|name| job.options.has(name)) {
             return Err("the schedule gives each job its id and its time; remove the option".into());

@@ -261,8 +261,8 @@ impl Store {
     /// Uses a store that is already running, so that several nodes in one process can share it. The
     /// code that started the store is responsible for closing it.
     ///
-    /// This serves tools that start a store actor of `meshwork-actors` themselves. In an application,
-    /// give each node the same file or URL instead.
+    /// This is for meshwork's own tests, which start a store actor of `meshwork-actors`.
+    #[doc(hidden)]
     pub fn shared(handle: StoreHandle) -> Self {
         Self(StoreKind::Shared(handle))
     }

@@ -11,7 +11,7 @@ use meshwork_actors::runtime::task::spawn;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
-use crate::links::{Connecting, Connector, Links, Stream, TcpConnector, Transmit};
+use crate::wiring::links::{Connecting, Connector, Links, Stream, TcpConnector, Transmit};
 
 /// The maximum number of datagrams in flight from one node. Further ones are dropped, as on a
 /// congested link.
@@ -256,7 +256,11 @@ mod tests {
     fn transmit(to: SocketAddr, message: Vec<u8>) -> Transmit {
         let (node, generation) =
             (crate::NodeId::new("a").unwrap(), crate::membership::Generation(1));
-        Transmit { to, addressee: crate::plumbing::Addressee { node, generation }, message }
+        Transmit {
+            to,
+            addressee: meshwork_protocol::wire::datagram::Addressee { node, generation },
+            message,
+        }
     }
 
     fn delayed(link: DuplexStream) -> DuplexStream {

@@ -18,3 +18,7 @@ mod runtime;
 pub use context::{ContextBuilder, context, run, run_blocking};
 pub use links::{Link, LinkTable};
 pub use mesh::{Drained, Enqueued, TestMesh};
+
+pub use crate::wiring::links::Links;
+#[doc(hidden)]
+pub use crate::wiring::record::WiringRecord;

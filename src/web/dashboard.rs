@@ -21,7 +21,8 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch
 use super::error::ApiError;
 use super::throttle::{PAUSE_MAX, ReadThrottle};
 use crate::metrics::{register_samples, register_web_tenants};
-use crate::node::{HealthReport, Mesh};
+use crate::monitoring::HealthReport;
+use crate::node::Mesh;
 use crate::web::access::{Access, WebError};
 use crate::web::feed::{Feed, FeedHandle};
 use crate::web::source::{NodeSource, Source};

@@ -10,7 +10,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use prometheus_client::encoding::{prometheus_text, text};
 
 use super::error::ApiError;
-use crate::node::HealthReport;
+use crate::monitoring::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
 use crate::web::dashboard::{Anybody, Dashboard, Viewer};
 use crate::web::{access, api, audit};

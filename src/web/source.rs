@@ -21,9 +21,10 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::StoreResult;
 use serde_json::Value;
 
-use crate::monitoring::overview::Overviews;
+use crate::monitoring::HealthReport;
+pub use crate::monitoring::overview::Overviews;
 use crate::monitoring::sample::Sample;
-use crate::node::{HealthReport, Mesh};
+use crate::node::Mesh;
 pub use crate::node::{MemberView, Reading};
 
 /// Provides the data that a dashboard displays, and performs the actions that it offers.

@@ -7,6 +7,7 @@
 mod courier;
 mod durable;
 mod jobs;
+pub(crate) mod links;
 pub(crate) mod live;
 mod membership;
 pub(crate) mod node;

@@ -39,11 +39,11 @@ use tokio::sync::{mpsc, watch};
 
 use crate::handlers::enqueuer::Enqueuer;
 use crate::handlers::store::{NodeFlows, StepStore};
-use crate::links::Links;
 use crate::setup::placement::Arbiters;
 use crate::wiring::durable::{self, DurableWiring};
 use crate::wiring::jobs::{self, JobWiring};
 pub(crate) use crate::wiring::jobs::{JobMachines, Setup as JobSetup};
+use crate::wiring::links::Links;
 pub(crate) use crate::wiring::membership::MembershipMachines;
 use crate::wiring::membership::{self, MembershipWiring};
 #[cfg(target_os = "linux")]

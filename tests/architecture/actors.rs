@@ -7,7 +7,7 @@ use std::time::Duration;
 use meshwork::Mesh;
 #[cfg(target_os = "linux")]
 use meshwork::passes::Passes;
-use meshwork::plumbing::WiringRecord;
+use meshwork::testing::WiringRecord;
 
 use crate::sources::workspace;
 

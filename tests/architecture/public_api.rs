@@ -5,7 +5,7 @@
 //! `tests/golden/public_api.txt`, so that every addition and every break shows in a diff.
 //! `MESHWORK_BLESS=1 cargo test --test architecture` rewrites that file; record the change in the CHANGELOG.
 //!
-//! Types that a macro defines, and items of the inline modules `fair` and `prelude`, are listed by name only.
+//! Types that a macro defines, and items of the inline module `prelude`, are listed by name only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

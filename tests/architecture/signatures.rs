@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use syn::visit::{self, Visit};
 use syn::{Attribute, ImplItem, Item, Type, Visibility};
 
-use crate::exports::{Libraries, Module, exports, is_hidden, is_public, name_of, uses};
+use crate::exports::{Libraries, Module, is_hidden, is_public, name_of, uses};
 use crate::sources::{SourceFile, is_test};
 
 fn is_shown(visibility: &Visibility, attributes: &[Attribute]) -> bool {
@@ -156,9 +156,7 @@ fn every_type_in_a_documented_signature_is_exported() {
         }
     }
     assert!(used.len() > 300, "only {} uses: this test looks in the wrong place", used.len());
-    // The crate root also exports superseded types, which have no rustdoc page.
-    let in_root = exports(root.file).into_iter().map(|(name, _)| name);
-    let names: BTreeSet<_> = pages.into_iter().map(|(name, _)| name).chain(in_root).collect();
+    let names: BTreeSet<_> = pages.into_iter().map(|(name, _)| name).collect();
     used.retain(|(name, _)| !names.contains(name));
     assert!(used.is_empty(), "export these types, or hide the items that name them: {used:#?}");
 }

@@ -8,7 +8,7 @@ use syn::{Attribute, Item};
 use walkdir::WalkDir;
 
 /// The root file of each crate that is checked.
-const ROOTS: [&str; 4] = ["protocol/src/lib.rs", "actors/src/lib.rs", "src/lib.rs", "src/main.rs"];
+const ROOTS: [&str; 3] = ["protocol/src/lib.rs", "actors/src/lib.rs", "src/lib.rs"];
 
 /// The modules of one crate, excluding test modules.
 pub(crate) struct Crate {

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
 
-use meshwork::passes::{
-    ClientOptions, Pass, PassClient, PassHost, PassRegistry, WorkerOptions, WorkerThread,
-};
+use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, PassRegistry};
+use meshwork_actors::passes::worker::thread::WorkerOptions;
+use meshwork_actors::passes::worker::thread::WorkerThread;
 use meshwork_test_support::program;
 use meshwork_test_support::workers::hold;
 use serde_json::{Value, json};

@@ -20,7 +20,7 @@ impl Job for Ship {
 async fn order(pool: PgPool) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
     let mut tx = pool.begin().await?;
     sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
-    let ticket = meshwork::sql::sqlx::enqueue(&mut *tx, Enqueue::new(&Ship { order: 7 })).await?;
+    let ticket = meshwork::sql::sqlx::enqueue(&mut *tx, Ship { order: 7 }).await?;
     tx.commit().await?;
     Ok(ticket)
 }

@@ -6,8 +6,8 @@ use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use meshwork::monitoring::TenantMetrics;
 use meshwork::prelude::*;
+use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::wait::{eventually, yield_until};
 use serde::{Deserialize, Serialize};

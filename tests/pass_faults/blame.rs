@@ -4,8 +4,10 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use meshwork::passes::{Pass, PassOutcome, PassRegistry, Passes, WorkerOptions, WorkerThread};
+use meshwork::passes::{Pass, PassOutcome, PassRegistry, Passes};
 use meshwork::prelude::*;
+use meshwork_actors::passes::worker::thread::WorkerOptions;
+use meshwork_actors::passes::worker::thread::WorkerThread;
 use meshwork_test_support::harness::Named;
 use meshwork_test_support::passes::{collect, join};
 use meshwork_test_support::wait::{LIMIT, eventually, until};

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use meshwork::passes::{
-    ClientOptions, JoinError, Pass, PassClient, Passes, ReclaimReport, ReclaimerOptions,
-};
+use meshwork::passes::{ClientOptions, JoinError, Pass, PassClient, Passes};
+use meshwork_actors::passes::directory::recovery::ReclaimReport;
 use meshwork_actors::passes::directory::recovery::Reclaimer;
+use meshwork_actors::passes::directory::recovery::ReclaimerOptions;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::passes::recovery::Input;
 use meshwork_test_support::harness::{Named, Process, Role, receive_line, send_line};

@@ -70,6 +70,16 @@ impl Admin<'_> {
         Ok(changed)
     }
 
+    /// Deletes a job unless it runs or has run, and returns `true` if it is gone.
+    pub async fn withdraw(self, job: JobId) -> StoreResult<bool> {
+        self.store.call(CancelUnstarted { jobs: vec![job] }).await?;
+        let row = self.lookup(vec![job]).await?.pop();
+        if row.is_none_or(|row| row.state != JobState::Cancelled) {
+            return Ok(false);
+        }
+        Ok(!self.store.call(Delete { jobs: vec![job] }).await?.is_empty())
+    }
+
     /// Notifies the nodes that run cancelled jobs. A node that misses the notification finds out at
     /// its next lease renewal.
     async fn hint_cancelled(self, running: &[(JobId, NodeId)]) {

@@ -28,6 +28,7 @@ pub struct PassWorker {
 
 impl PassWorker {
     /// Creates the actor from worker threads that are already running the closures in `registry`.
+    #[doc(hidden)]
     pub fn new(
         host: Arc<PassHost>,
         registry: PassRegistry,
@@ -43,6 +44,7 @@ impl PassWorker {
     ///
     /// Returns a [`JoinError`] if a thread cannot start. The threads that have already started are
     /// stopped first.
+    #[doc(hidden)]
     pub fn threads(
         host: &Arc<PassHost>,
         registry: &PassRegistry,

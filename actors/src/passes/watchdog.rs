@@ -56,6 +56,7 @@ impl Watchdog {
     /// Creates a watchdog for the directory of `host`.
     ///
     /// If `client` is given, subscribers also receive the progress reports of that client's passes.
+    #[doc(hidden)]
     pub fn new(
         host: &Arc<PassHost>,
         options: ReclaimerOptions,
@@ -76,6 +77,7 @@ impl Watchdog {
 
     /// Sets a callback that receives the explanation if the pass file is removed or moved.
     #[must_use]
+    #[doc(hidden)]
     pub fn on_removal(mut self, callback: impl FnOnce(String) + Send + 'static) -> Self {
         self.on_removal = Some(Box::new(callback));
         self

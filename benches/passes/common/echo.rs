@@ -4,8 +4,8 @@ use std::path::Path;
 
 use meshwork::passes::{
     ClientOptions, Pass, PassClient, PassHost, PassOutcome, PassRegistry, Spin, SubmitError,
-    WorkerOptions,
 };
+use meshwork_actors::passes::worker::thread::WorkerOptions;
 use meshwork_actors::passes::worker::thread::WorkerThread;
 
 use super::scenario::Client;

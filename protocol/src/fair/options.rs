@@ -195,6 +195,7 @@ impl TenantOptions {
     }
 
     /// Returns the delay set with [`wait_max`](Self::wait_max()), if any.
+    #[doc(hidden)]
     pub fn longest_wait(&self) -> Option<Duration> {
         self.wait_max
     }

@@ -66,6 +66,7 @@ impl JobState {
     ];
 
     /// Returns the state that is stored as `n`, or `None` if there is no such state.
+    #[doc(hidden)]
     pub fn from_number(n: u8) -> Option<Self> {
         Self::ALL.get(usize::from(n)).copied()
     }

@@ -41,7 +41,7 @@ impl Load {
     ///
     /// Returns 0 if `thief` is at least as busy. The result is rounded down, which prevents two
     /// nodes from stealing the same job back and forth.
-    pub fn surplus_over(&self, thief: &Self) -> u32 {
+    pub(crate) fn surplus_over(&self, thief: &Self) -> u32 {
         let (mine, theirs) = (i128::from(self.slots.max(1)), i128::from(thief.slots));
         let excess = |load: &Self| {
             i128::from(load.queued) + i128::from(load.running) - i128::from(load.slots)

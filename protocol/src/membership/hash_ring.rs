@@ -92,6 +92,7 @@ impl HashRing {
     /// # Panics
     ///
     /// Panics if there are more than 65,536 members. A node's member table never holds that many.
+    #[doc(hidden)]
     pub fn from_members(ids: impl IntoIterator<Item = NodeId>, virtual_nodes: u32) -> Self {
         let virtual_nodes = virtual_nodes.clamp(1, VIRTUAL_NODES_MAX);
         let mut members: Vec<NodeId> = ids.into_iter().collect();
@@ -113,6 +114,7 @@ impl HashRing {
     ///
     /// Panics if the ring would have more than 65,536 members.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_member(&self, id: &NodeId) -> Self {
         let Err(at) = self.members.binary_search(id) else { return self.clone() };
         let mut members = Vec::with_capacity(self.members.len() + 1);
@@ -128,6 +130,7 @@ impl HashRing {
 
     /// Returns a copy of the ring with `id` removed.
     #[must_use]
+    #[doc(hidden)]
     pub fn without_member(&self, id: &NodeId) -> Self {
         let Ok(at) = self.members.binary_search(id) else { return self.clone() };
         let mut members = Vec::with_capacity(self.members.len() - 1);
@@ -170,7 +173,7 @@ impl HashRing {
     /// predicate `may` returns `true`. Returns `None` if there are no such members.
     ///
     /// `may` is called at most once per member, in ring order, until it first returns `true`.
-    pub fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {
+    pub(crate) fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {
         let start = self.points.at_or_after(xxh3_64(key.as_bytes()));
         let (before, after) = self.points.owners.split_at(start);
         // The first owner usually qualifies, so `refused` is allocated lazily.
@@ -195,6 +198,7 @@ impl HashRing {
     /// Returns the owner of the key with this [hash](Self::hash_of), or `None` if the ring is
     /// empty.
     #[inline]
+    #[doc(hidden)]
     pub fn owner_of_hash(&self, hash: u64) -> Option<&NodeId> {
         let owners = &self.points.owners;
         let owner = owners.get(self.points.at_or_after(hash)).or(owners.first())?;
@@ -236,6 +240,7 @@ impl HashRing {
 
     /// Returns the position of `key` on the ring, which is its 64-bit XXH3 hash.
     #[inline]
+    #[doc(hidden)]
     pub fn hash_of(key: &str) -> u64 {
         xxh3_64(key.as_bytes())
     }

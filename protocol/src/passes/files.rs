@@ -25,6 +25,7 @@ const _: () = assert!(CLIENT_BYTES + PASS_CLIENTS_MAX as u64 <= CREATION_BYTE);
 
 impl WorkerIndex {
     /// Returns the offset of the byte that this worker locks in the lock file.
+    #[doc(hidden)]
     pub fn lock_byte(self) -> u64 {
         WORKER_BYTES + u64::from(self.0)
     }
@@ -32,6 +33,7 @@ impl WorkerIndex {
 
 impl ClientIndex {
     /// Returns the offset of the byte that this client locks in the lock file.
+    #[doc(hidden)]
     pub fn lock_byte(self) -> u64 {
         CLIENT_BYTES + u64::from(self.0)
     }

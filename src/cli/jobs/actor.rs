@@ -4,14 +4,14 @@ use std::io::{self, Read};
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::Tenant;
-use meshwork::actors::ActorVersion;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::durable::bounds::STATE_BYTES_MAX;
 use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::Tenant;
+use crate::actors::ActorVersion;
 use crate::cli::database::{self, Fallible};
 use crate::cli::hints;
 use crate::cli::jobs::args::StoreArgs;

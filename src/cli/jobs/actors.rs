@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::Tenant;
-use meshwork::actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::durable::inspect::bounds::MESSAGES_COUNTED_MAX;
 
+use crate::Tenant;
+use crate::actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::text::{align, new_table, print, push};

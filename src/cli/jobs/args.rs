@@ -9,15 +9,15 @@ use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use meshwork::admin::{JobQuery, JobState, JobStatus};
-use meshwork::jobs::QueueName;
-use meshwork::setup::parse_duration;
-use meshwork::{JobId, Tenant};
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::store::inspect::search::WaitFilter;
 
+use crate::admin::{JobQuery, JobState, JobStatus};
 use crate::cli::database::Database;
 use crate::cli::jobs::flags::JobFlags;
+use crate::jobs::QueueName;
+use crate::setup::parse_duration;
+use crate::{JobId, Tenant};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreArgs {

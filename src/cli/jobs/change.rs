@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::process::ExitCode;
 
-use meshwork::JobId;
 use meshwork_actors::admin::{Admin, PruneOptions, Pruned};
 use meshwork_actors::store::sqlite::bounds::REWRITE_BYTES_MAX;
 use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
 use meshwork_protocol::store::BulkAction;
 use serde_json::json;
 
+use crate::JobId;
 use crate::cli::database::{self, Database, Fallible};
 use crate::cli::jobs::args::{CancelArgs, PruneArgs};
 use crate::cli::output;

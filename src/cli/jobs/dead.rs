@@ -4,12 +4,12 @@ use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::admin::JobStatus;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{ErrorGroup, Grouper};
 use serde_json::json;
 
+use crate::admin::JobStatus;
 use crate::cli::database;
 use crate::cli::jobs::args::DeadArgs;
 use crate::cli::jobs::show;

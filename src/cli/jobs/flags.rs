@@ -2,10 +2,11 @@
 
 use clap::builder::{TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use meshwork::JobId;
 use meshwork_protocol::options::{Fields, JobOption, OPTIONS, OptionKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+use crate::JobId;
 
 /// The job options of `meshwork enqueue`, or of `meshwork schedules add` if `OF_SCHEDULE` is set.
 /// They serialize to the fields of a job's JSON form.
@@ -41,7 +42,7 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
                 .value_parser(value_parser!(i64).range(min..=max).map(Value::from)),
             OptionKind::Map => flag.value_name("JSON").value_parser(|text: &str| {
                 let example = r#"expected an object of strings, such as {"locale": "de"}"#;
-                let map = serde_json::from_str::<meshwork::jobs::Metadata>(text);
+                let map = serde_json::from_str::<crate::jobs::Metadata>(text);
                 map.map(|map| json!(map)).map_err(|error| format!("{error}; {example}"))
             }),
             OptionKind::Switch => flag.action(ArgAction::SetTrue),

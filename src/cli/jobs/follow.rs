@@ -3,8 +3,6 @@
 use std::process::ExitCode;
 
 use futures_util::TryStreamExt;
-use meshwork::live::OutputUpdate;
-use meshwork::{Client, Job, JobId, Outcome, Ticket};
 use meshwork_protocol::redaction::{DataKind, Redact, Redaction, Redactor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -12,6 +10,8 @@ use serde_json::value::RawValue;
 use crate::cli::database::Fallible;
 use crate::cli::jobs::show::to_json;
 use crate::cli::text::print_exactly;
+use crate::live::OutputUpdate;
+use crate::{Client, Job, JobId, Outcome, Ticket};
 
 type RawJson = Box<RawValue>;
 
@@ -90,6 +90,5 @@ fn text(update: OutputUpdate<RawJson, RawJson>) -> String {
             Ok(result) => format!("succeeded: {result}"),
             Err(error) => format!("did not succeed: {error}"),
         },
-        other => to_json(&other),
     }
 }

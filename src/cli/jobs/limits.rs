@@ -4,16 +4,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use meshwork::Limit;
-use meshwork::limits::{LimitScope, LimitStatus, LimitTarget};
-use meshwork::setup::parse_duration;
 use serde_json::json;
 
+use crate::Limit;
 use crate::cli::database;
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, push};
+use crate::limits::{LimitScope, LimitStatus, LimitTarget};
+use crate::setup::parse_duration;
 
 #[derive(Args, Clone, Debug)]
 #[command(

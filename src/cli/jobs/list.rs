@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use meshwork::JobId;
 use meshwork_actors::admin::{Admin, Listed};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::Describe;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 
+use crate::JobId;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::JobsArgs;
 use crate::cli::jobs::{follow, show, tree};

@@ -4,18 +4,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::NodeId;
-use meshwork::membership::{NodeState, NodeStatus};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::overview::linking;
 use serde_json::json;
 
+use crate::NodeId;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::text::{align, new_table, push};
 use crate::cli::{hints, output};
+use crate::membership::{NodeState, NodeStatus};
 
 /// How often `drain --wait` checks whether the node has stopped.
 const WAIT_POLL: Duration = Duration::from_millis(250);

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use comfy_table::CellAlignment;
-use meshwork::jobs::QueueName;
-use meshwork::monitoring::{QueueOverview, Workload};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;
@@ -19,6 +17,8 @@ use crate::cli::jobs::args::{PauseArgs, QueuesArgs, ResumeArgs, StoreArgs};
 use crate::cli::jobs::show;
 use crate::cli::text::{new_table, push};
 use crate::cli::{hints, output};
+use crate::jobs::QueueName;
+use crate::monitoring::{QueueOverview, Workload};
 
 /// One queue in the output.
 #[derive(Serialize)]

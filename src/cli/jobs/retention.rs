@@ -4,8 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshwork::setup::parse_duration;
-use meshwork::stores::RetentionStatus;
 use meshwork_protocol::store::bounds::RETENTION_MIN;
 use meshwork_protocol::store::jobs::retention::sweeps::check_rule;
 use serde_json::json;
@@ -14,6 +12,8 @@ use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::{limits, show};
 use crate::cli::text::{align, new_table, push};
 use crate::cli::{database, output};
+use crate::setup::parse_duration;
+use crate::stores::RetentionStatus;
 
 #[derive(Args, Clone, Debug)]
 #[command(

@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use meshwork::JobId;
-use meshwork::admin::JobState;
 use meshwork_actors::admin::{Admin, Retried, RetrySelection, Skipped};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, StoreError};
 use serde_json::json;
 
+use crate::JobId;
+use crate::admin::JobState;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::RetryArgs;
 use crate::cli::jobs::change;

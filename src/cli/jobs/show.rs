@@ -4,9 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use meshwork::JobId;
-use meshwork::admin::{AttemptRecord, JobState};
-use meshwork::jobs::{QueueName, Recorded, TraceContext};
 use meshwork_actors::admin::{Inspection, Listed, TracedJob};
 use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;
@@ -15,8 +12,11 @@ use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::JobId;
+use crate::admin::{AttemptRecord, JobState};
 use crate::cli::database::Fallible;
 use crate::cli::text::{has_room_for, new_table, print, push};
+use crate::jobs::{QueueName, Recorded, TraceContext};
 
 /// The maximum number of characters of an error in a table.
 const ERROR_CHARS_MAX: usize = 72;
@@ -325,7 +325,7 @@ pub(super) fn short(time: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use meshwork::NodeId;
+    use crate::NodeId;
     use meshwork_protocol::store::Readiness;
 
     use super::*;

@@ -3,8 +3,6 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::jobs::{HandlerName, UntypedEnqueue};
-use meshwork::{SendSignal, SignalError, Tenant};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::flows::signals::Receiver;
@@ -15,6 +13,8 @@ use serde_json::value::RawValue;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::output;
+use crate::jobs::{HandlerName, UntypedEnqueue};
+use crate::{SendSignal, SignalError, Tenant};
 
 #[derive(Args, Clone, Debug)]
 #[command(

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::actors::SingletonStatus;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::limits::rules::excerpt;
 
+use crate::actors::SingletonStatus;
 use crate::cli::database;
 use crate::cli::hints;
 use crate::cli::jobs::args::StoreArgs;

@@ -75,9 +75,9 @@ pub(super) fn compact(json: &RawValue) -> Box<RawValue> {
 mod tests {
     use std::time::Duration;
 
-    use meshwork::NodeId;
-    use meshwork::jobs::Due;
-    use meshwork::membership::HashRing;
+    use crate::NodeId;
+    use crate::jobs::Due;
+    use crate::membership::HashRing;
     use meshwork_protocol::job::Terms;
     use meshwork_protocol::store::jobs::defaults::Inherits;
     use meshwork_test_support::stores::json_cases::{DURATIONS, TIMESTAMPS};
@@ -142,7 +142,7 @@ mod tests {
             maker("{}").of_line(line.as_bytes()).unwrap().spec.due
         };
         for text in DURATIONS {
-            let ms = meshwork::setup::parse_duration(text).expect(text).as_millis() as u64;
+            let ms = crate::setup::parse_duration(text).expect(text).as_millis() as u64;
             assert_eq!(due("delay", text), Due::After { ms }, "{text}");
         }
         for text in TIMESTAMPS {

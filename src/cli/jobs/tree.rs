@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use meshwork::JobId;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus, Trace, TracedValue};
@@ -10,6 +9,7 @@ use meshwork_protocol::store::{JobSummary, StoreResult};
 use serde::Serialize;
 
 use super::show::{clean, error_line, one_line, short, to_json};
+use crate::JobId;
 
 /// The maximum number of child jobs and groups of children to expand in the tree. Each costs
 /// several store requests.

@@ -1,13 +1,13 @@
 //! Defines the flags and help text of `meshwork schedules`.
 
 use clap::{Args, Subcommand};
-use meshwork::Schedule;
-use meshwork::jobs::HandlerName;
-use meshwork::periodic::CatchUp;
 use serde::Serialize;
 
+use crate::Schedule;
 use crate::cli::database::Database;
 use crate::cli::jobs::flags::JobFlags;
+use crate::jobs::HandlerName;
+use crate::periodic::CatchUp;
 
 #[derive(Args, Clone, Debug)]
 #[command(

@@ -5,8 +5,6 @@ mod table;
 
 use std::process::ExitCode;
 
-use meshwork::commands::{ScheduleAdmin, Template, Triggered};
-use meshwork::periodic::ScheduleChangeError;
 use meshwork_actors::admin::Admin;
 use serde_json::json;
 
@@ -14,6 +12,9 @@ use self::args::{Named, ScheduleCommand, SchedulesArgs};
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::show;
 use crate::cli::{hints, output};
+use crate::periodic::ScheduleChangeError;
+use crate::periodic::admin::{ScheduleAdmin, Triggered};
+use crate::periodic::template::Template;
 
 /// Lists the schedules, or applies the change that the arguments name.
 pub(crate) fn run(args: &SchedulesArgs) -> ExitCode {

@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use meshwork::commands::time_zone;
-use meshwork::periodic::{ScheduleSource, ScheduleStatus};
 
 use crate::cli::text::{new_table, push};
+use crate::periodic::cron::time_zone;
+use crate::periodic::{ScheduleSource, ScheduleStatus};
 
 /// Returns the table, followed by a line for each schedule that needs attention.
 pub(super) fn render(schedules: &[ScheduleStatus]) -> String {

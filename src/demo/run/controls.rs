@@ -1,18 +1,18 @@
 //! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
 use actix_rt::time::timeout;
-use meshwork::JobId;
-use meshwork::control::protocol::{Arrangement, ControlRequest, DemoPeer};
-use meshwork::control::service::now_us;
-use meshwork::jobs::QueueName;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 
 use super::{DemoNode, DemoRun, KillAt, ProcessStatus, RunError, STORE_LIMIT};
+use crate::JobId;
 use crate::cli::args::JOBS_MAX;
 use crate::demo::page::PageAction;
 use crate::demo::plan;
 use crate::demo::report::{counted, grouped};
+use crate::jobs::QueueName;
+use crate::node::control::protocol::{Arrangement, ControlRequest, DemoPeer};
+use crate::node::control::service::now_us;
 
 impl DemoRun {
     /// Applies an action from the web page. The reply is dropped if the client has disconnected.

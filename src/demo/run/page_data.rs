@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork::NodeId;
-use meshwork::control::protocol::{Change, ControlRequest};
-use meshwork::membership::{HashRing, MemberState};
-use meshwork::web::source::{MemberView, Reading};
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
 use serde_json::json;
 
 use super::{DemoRun, ProcessStatus};
+use crate::NodeId;
 use crate::demo::regions;
+use crate::membership::{HashRing, MemberState};
+use crate::node::control::protocol::{Change, ControlRequest};
+use crate::web::source::{MemberView, Reading};
 
 /// The interval at which metrics are requested from up to [`NODES_READ`] nodes. In a larger mesh,
 /// the nodes take turns.

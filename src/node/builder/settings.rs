@@ -15,7 +15,6 @@ use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
 
 use super::MeshBuilder;
-use crate::links::Links;
 #[cfg(feature = "settings")]
 use crate::setup::config::sources;
 #[cfg(feature = "settings")]
@@ -23,6 +22,7 @@ use crate::setup::config::sources::SettingError;
 use crate::setup::config::{ConfigError, keys};
 use crate::setup::placement::Placement;
 use crate::stores::store::Store;
+use crate::wiring::links::Links;
 
 impl MeshBuilder {
     /// Chooses the arbiters (threads) on which the node's actors and handlers run.
@@ -31,8 +31,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Replaces the layer through which the node sends datagrams and opens connections, for example
-    /// to simulate latency or packet loss. Defaults to [`DirectLinks`](crate::plumbing::DirectLinks).
+    /// Sends the node's traffic through a [`LinkTable`](crate::testing::LinkTable), to simulate
+    /// latency, packet loss or a partition. By default, traffic goes straight to the network.
     pub fn links(mut self, links: Arc<dyn Links>) -> Self {
         self.program.links = links;
         self
@@ -92,7 +92,7 @@ impl MeshBuilder {
     }
 
     /// Returns the node name that is currently configured.
-    pub fn node_id(&self) -> &str {
+    pub(crate) fn node_id(&self) -> &str {
         &self.config.id
     }
 

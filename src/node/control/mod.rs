@@ -1,8 +1,8 @@
 //! The control socket, through which the `meshwork` command talks to a standalone or embedded node
-//! on the same machine. This module is not part of the stable API.
-#![allow(missing_docs, reason = "public for the binary alone")]
+//! on the same machine.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the command is the other end"))]
 
-pub mod ndjson;
-pub mod protocol;
-pub mod service;
-pub mod socket;
+pub(crate) mod ndjson;
+pub(crate) mod protocol;
+pub(crate) mod service;
+pub(crate) mod socket;

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The maximum length of a line in bytes, including the newline. This leaves ample room for a batch
 /// of jobs with a file path each, or a batch of job events with a 4 KiB error each.
-pub const LINE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads one line into `line`, without the newline. Returns `None` at the end of the stream, even
 /// if an unterminated line precedes it.
@@ -16,7 +16,7 @@ pub const LINE_BYTES_MAX: usize = 4 << 20;
 ///
 /// Returns the stream's error, or `InvalidData` if the line exceeds [`LINE_BYTES_MAX`]. The stream
 /// is unusable afterwards.
-pub async fn read_line<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
+pub(crate) async fn read_line<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: AsyncBufRead + Unpin,
 {
@@ -39,7 +39,7 @@ where
 /// # Errors
 ///
 /// Returns the same errors as [`read_line`].
-pub fn read_line_blocking<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
+pub(crate) fn read_line_blocking<R>(reader: &mut R, line: &mut Vec<u8>) -> io::Result<Option<()>>
 where
     R: io::BufRead,
 {
@@ -74,7 +74,7 @@ fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
 }
 
 /// Serializes a value as one line of JSON, including the newline.
-pub fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
     let mut line = serde_json::to_vec(value).expect("the protocol's types are JSON");
     line.push(b'\n');
     line
@@ -85,7 +85,7 @@ pub fn to_line<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns the stream's error.
-pub async fn write_line<W, T>(writer: &mut W, value: &T) -> io::Result<()>
+pub(crate) async fn write_line<W, T>(writer: &mut W, value: &T) -> io::Result<()>
 where
     W: AsyncWrite + Unpin,
     T: Serialize,

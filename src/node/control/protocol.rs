@@ -10,9 +10,9 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use crate::encryption::{Encryption, Keyring};
-use crate::monitoring::TenantMetrics;
 #[cfg(feature = "web")]
 use crate::node::handle::reading::{MemberView, Reading};
+use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Tenant};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::member::Member;
@@ -24,7 +24,7 @@ use serde_json::Value;
 
 /// A request together with its id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RequestLine {
+pub(crate) struct RequestLine {
     /// The request id, which the response echoes in its `re` field.
     #[serde(default)]
     pub id: u64,
@@ -35,7 +35,7 @@ pub struct RequestLine {
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
-pub enum ControlRequest {
+pub(crate) enum ControlRequest {
     /// Enqueues these jobs atomically.
     Enqueue { jobs: Vec<JobRequest> },
     /// Requests the node's [`ControlStatus`].
@@ -54,7 +54,7 @@ pub enum ControlRequest {
 
 /// The addresses of the other demo nodes, and whether latency and stealing are enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrangement {
+pub(crate) struct Arrangement {
     pub peers: Vec<DemoPeer>,
     /// The seeds to join immediately.
     pub seeds: Vec<String>,
@@ -64,7 +64,7 @@ pub struct Arrangement {
 
 /// A job to enqueue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct JobRequest {
+pub(crate) struct JobRequest {
     /// The job's id. A client that sets it can repeat the request without creating a duplicate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
@@ -78,7 +78,7 @@ pub struct JobRequest {
 
 /// A demo node and the region that it simulates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DemoPeer {
+pub(crate) struct DemoPeer {
     pub region: String,
     pub gossip: SocketAddr,
     pub steal: SocketAddr,
@@ -87,7 +87,7 @@ pub struct DemoPeer {
 /// A message from a node: the response to a request, or an event for a watcher.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "snake_case")]
-pub enum ControlResponse {
+pub(crate) enum ControlResponse {
     /// A demo node has opened its sockets and its store, and is waiting for `arrange`. `requeued`
     /// counts the jobs that were recovered from its previous process.
     Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr, requeued: u64 },
@@ -119,7 +119,7 @@ pub enum ControlResponse {
 /// A change of the membership, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Change {
+pub(crate) enum Change {
     Snapshot,
     Joined,
     Updated,
@@ -165,7 +165,7 @@ impl From<Change> for crate::membership::Change {
 /// A job event on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub enum ControlJobEvent {
+pub(crate) enum ControlJobEvent {
     Started {
         at_us: u64,
         job: JobId,
@@ -197,7 +197,7 @@ pub enum ControlJobEvent {
 
 /// A node's identity, members, load and counters, as `meshwork status` shows them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ControlStatus {
+pub(crate) struct ControlStatus {
     pub id: NodeId,
     pub generation: Generation,
     pub gossip: SocketAddr,
@@ -238,7 +238,7 @@ pub struct ControlStatus {
 /// A problem from the overview that needs attention. Its kind is a string and not an enum, because
 /// a newer node may report kinds that the command does not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
+pub(crate) struct Problem {
     pub kind: String,
     pub severity: crate::monitoring::Urgency,
     pub message: String,
@@ -246,7 +246,7 @@ pub struct Problem {
 
 /// A summary of a keyring. It lists the key ids, never the keys themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyringSummary {
+pub(crate) struct KeyringSummary {
     /// The key ids, with the primary key first.
     pub ids: Vec<String>,
     /// The encryption stage, or `None` if there are no keys.
@@ -256,7 +256,7 @@ pub struct KeyringSummary {
 }
 
 impl KeyringSummary {
-    pub fn of(keyring: &Keyring) -> Self {
+    pub(crate) fn of(keyring: &Keyring) -> Self {
         let ids = keyring.ids().map(|id| id.to_string()).collect();
         Self { ids, encryption: keyring.encryption(), summary: keyring.to_string() }
     }
@@ -264,7 +264,7 @@ impl KeyringSummary {
 
 /// The result of a reload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reloaded {
+pub(crate) struct Reloaded {
     /// A human-readable summary of the new keyring.
     pub keys: String,
     /// The settings that have changed since startup but take effect only after a restart.

@@ -40,17 +40,17 @@ const JOBS_MAX: usize = 10_000;
 
 /// The channel for responses to one client. It is bounded, so a client that stops reading applies
 /// backpressure.
-pub type ResponseSender = mpsc::Sender<ControlResponse>;
+pub(crate) type ResponseSender = mpsc::Sender<ControlResponse>;
 
 /// The callback with which a demo node handles [`ControlRequest::Arrange`].
-pub type OnArrange = Rc<dyn Fn(Arrangement)>;
+pub(crate) type OnArrange = Rc<dyn Fn(Arrangement)>;
 
 /// The callback with which a standalone node handles [`ControlRequest::Reload`].
-pub type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
+pub(crate) type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
 
 /// Handles control requests for one node.
 #[derive(Clone)]
-pub struct ControlService {
+pub(crate) struct ControlService {
     mesh: Mesh,
     start: Option<OnArrange>,
     reload: Option<Reload>,
@@ -58,18 +58,18 @@ pub struct ControlService {
 
 impl ControlService {
     /// Creates the service for a running node. Without `reload`, reload requests are refused.
-    pub fn new(mesh: Mesh, reload: Option<Reload>) -> Self {
+    pub(crate) fn new(mesh: Mesh, reload: Option<Reload>) -> Self {
         Self { mesh, start: None, reload }
     }
 
     /// Creates the service for a demo node, which joins its mesh when it receives
     /// [`ControlRequest::Arrange`].
-    pub fn with_start(mesh: Mesh, start: OnArrange) -> Self {
+    pub(crate) fn with_start(mesh: Mesh, start: OnArrange) -> Self {
         Self { mesh, start: Some(start), reload: None }
     }
 
     /// Parses one request line and sends the response to `outlet`.
-    pub async fn answer_line(&self, line: &[u8], outlet: &ResponseSender) {
+    pub(crate) async fn answer_line(&self, line: &[u8], outlet: &ResponseSender) {
         match serde_json::from_slice(line) {
             Ok(asked) => self.answer(asked, outlet).await,
             Err(e) => {
@@ -82,7 +82,7 @@ impl ControlService {
 
     /// Sends the response to a request to `outlet`. A watch request keeps sending events until
     /// `outlet` closes.
-    pub async fn answer(
+    pub(crate) async fn answer(
         &self,
         RequestLine { id: re, request }: RequestLine,
         outlet: &ResponseSender,
@@ -221,7 +221,7 @@ fn refusal(error: &EnqueueError) -> (String, bool) {
 }
 
 /// Returns the node's gossip and steal addresses, for [`ControlResponse::Ready`].
-pub fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
+pub(crate) fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
     (mesh.gossip_addr(), mesh.steal_addr())
 }
 
@@ -325,6 +325,6 @@ fn take(delivery: JobDelivery, pending: &mut Vec<ControlJobEvent>) -> u64 {
 
 /// Returns the microseconds since boot, from a monotonic clock that all processes on the machine
 /// share.
-pub fn now_us() -> u64 {
+pub(crate) fn now_us() -> u64 {
     Clock.now().as_micros()
 }

@@ -24,7 +24,7 @@ use crate::node::handle::mesh::Mesh;
 
 /// The maximum length of a socket path in bytes. Linux allows 107 and macOS 103, but the socket is
 /// first bound under a longer temporary name that ends in the process id.
-pub const SOCKET_PATH_BYTES_MAX: usize = 100;
+pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 100;
 /// The maximum number of concurrent connections. At the limit, the oldest connection that has sent
 /// no request is closed. If every connection has sent a request, the new connection is closed
 /// instead.
@@ -36,7 +36,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a node's control socket could not be created.
 #[derive(Debug, thiserror::Error)]
-pub enum SocketError {
+pub(crate) enum SocketError {
     #[error(
         "{path} is {bytes} bytes long, but a socket path is limited to {SOCKET_PATH_BYTES_MAX}"
     )]
@@ -64,7 +64,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
 
 /// Returns the folder for this user's sockets: `$XDG_RUNTIME_DIR/meshwork`, or a per-user folder in
 /// the temporary directory.
-pub fn runtime_folder() -> PathBuf {
+pub(crate) fn runtime_folder() -> PathBuf {
     match std::env::var_os("XDG_RUNTIME_DIR") {
         Some(folder) if Path::new(&folder).is_absolute() => Path::new(&folder).join("meshwork"),
         _ => files::temporary_path_of_user("meshwork"),
@@ -73,7 +73,7 @@ pub fn runtime_folder() -> PathBuf {
 
 /// Returns the default socket path of the node `id`. Characters that are unsafe in a file name are
 /// percent-encoded. If the path would be too long, a hash of the id is used instead.
-pub fn default_path(id: &NodeId) -> PathBuf {
+pub(crate) fn default_path(id: &NodeId) -> PathBuf {
     path_in(&runtime_folder(), id.as_str())
 }
 
@@ -99,13 +99,13 @@ fn file_name(id: &str) -> String {
 
 /// A listening socket whose file is removed on drop.
 #[derive(Debug)]
-pub struct BoundSocket {
+pub(crate) struct BoundSocket {
     listener: Listener,
     path: PathBuf,
 }
 
 impl BoundSocket {
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -116,7 +116,7 @@ impl BoundSocket {
 /// # Errors
 ///
 /// Returns [`SocketError`] if the path is too long, in use or not writable.
-pub async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
+pub(crate) async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
     let bytes = path.as_os_str().len();
     if bytes > SOCKET_PATH_BYTES_MAX {
         return Err(SocketError::PathTooLong { path: path.into(), bytes });
@@ -183,7 +183,7 @@ pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
 }
 
 /// Serves the socket until the future is dropped.
-pub async fn serve(mut socket: BoundSocket, service: ControlService) {
+pub(crate) async fn serve(mut socket: BoundSocket, service: ControlService) {
     let mut connections: VecDeque<ControlConnection> = VecDeque::new();
     loop {
         let stream = match socket.listener.accept().await {

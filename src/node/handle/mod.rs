@@ -3,7 +3,7 @@
 mod backend;
 pub(super) mod context;
 mod deadlock;
-pub(super) mod health;
+mod health;
 mod idle;
 mod jobs;
 mod membership;

@@ -8,8 +8,9 @@ use meshwork_protocol::member::load::Load;
 use meshwork_protocol::membership::LocalHealth;
 
 use super::mesh::{Inner, Mesh};
+use crate::monitoring::HealthReport;
 use crate::monitoring::sample::Sample;
-use crate::node::handle::health::{self, HealthReport};
+use crate::node::handle::health;
 use crate::wiring::record::WiringRecord;
 
 impl Mesh {
@@ -89,6 +90,7 @@ impl Mesh {
     }
 
     /// Returns a description of the node's actors and of the messages that they send to each other.
+    #[doc(hidden)]
     pub fn wiring(&self) -> &WiringRecord {
         &self.0.wired.record
     }

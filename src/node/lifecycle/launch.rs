@@ -46,7 +46,6 @@ use crate::handlers::progress::ProgressBoard;
 use crate::handlers::serial_chunks;
 use crate::handlers::shutdown::ShutdownRequested;
 use crate::handlers::store::HasEphemeralStore;
-use crate::links::{DirectLinks, Links};
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::registrations::{
     HandlerRegistration, RegisteredHandlers, Registrations,
@@ -62,6 +61,7 @@ use crate::setup::config::PassSettings;
 use crate::setup::config::check::check;
 use crate::setup::config::keys::Exposure;
 use crate::setup::placement::{Arbiters, Placement};
+use crate::wiring::links::{DirectLinks, Links};
 use crate::wiring::node::{JobSetup, NodeParts, Wired, wire};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::PassParts;

@@ -45,16 +45,14 @@ impl RemoteDrain {
 
 /// Makes its holder responsible for shutting the node down after a drain request.
 #[derive(Debug)]
-#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "exported for the binary"))]
-pub struct DrainWatch {
+pub(crate) struct DrainWatch {
     requested: watch::Receiver<bool>,
     _held: watch::Receiver<()>,
 }
 
 impl DrainWatch {
     /// Waits until an operator has requested a drain. This method is cancel safe.
-    #[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "exported for the binary"))]
-    pub async fn requested(&mut self) {
+    pub(crate) async fn requested(&mut self) {
         wait(&mut self.requested).await;
     }
 }

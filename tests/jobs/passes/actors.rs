@@ -12,10 +12,11 @@ use meshwork::Delivery;
 use meshwork::jobs::Progress;
 use meshwork::passes::{
     AddWorkers, Cancel, ClosureId, Geometry, InFlight, Pass, PassDelivery, PassEvent, PassHost,
-    PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, ReclaimReport,
-    RegisterError, RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError,
-    SubscribePasses, WorkerIndex, WorkersPresent,
+    PassOutcome, PassProgress, PassRegistry, Passes, PassesBuilder, Presence, RegisterError,
+    RegisterPass, Registered, ScanNow, Submit, SubmitBatch, SubmitError, SubscribePasses,
+    WorkerIndex, WorkersPresent,
 };
+use meshwork_actors::passes::directory::recovery::ReclaimReport;
 use meshwork_test_support::program::example;
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::yield_until;

@@ -6,9 +6,9 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use meshwork::passes::{
-    ClientOptions, Pass, PassClient, PassHost, PassRegistry, WorkerOptions, WorkerThread,
-};
+use meshwork::passes::{ClientOptions, Pass, PassClient, PassHost, PassRegistry};
+use meshwork_actors::passes::worker::thread::WorkerOptions;
+use meshwork_actors::passes::worker::thread::WorkerThread;
 
 const PASSES: u64 = 100_000;
 

@@ -245,6 +245,7 @@ impl PassClient {
     /// # Errors
     ///
     /// Returns [`JoinError::Thread`] if the collector thread cannot be started.
+    #[doc(hidden)]
     pub fn route_to(&self, sink: Sink) -> Result<(), JoinError> {
         let _ = self.0.sink.set(sink);
         self.0.start_collector().map_err(JoinError::Thread)
@@ -254,7 +255,7 @@ impl PassClient {
     /// record the pass's id before a worker can complete the pass.
     ///
     /// Once the pass is submitted, its completion goes to the callback set by
-    /// [`route_to`](Self::route_to), or, if no callback is set, to the next [`poll`](Self::poll).
+    /// `route_to`, or, if no callback is set, to the next [`poll`](Self::poll).
     ///
     /// # Errors
     ///

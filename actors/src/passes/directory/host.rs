@@ -208,6 +208,7 @@ impl PassHost {
     ///
     /// Without this call, the process is never killed. An overdue pass finishes as `TimedOut`, and
     /// the worker thread stays occupied until the closure returns.
+    #[doc(hidden)]
     pub fn make_disposable(&self) {
         self.local_workers.is_disposable.store(true, Release);
     }
@@ -541,7 +542,7 @@ impl PassHost {
 
     /// Returns the index of `client`'s heartbeat counter in the shared-memory table that holds the
     /// heartbeats of all workers and clients.
-    pub fn client_beat(&self, client: ClientIndex) -> usize {
+    pub(crate) fn client_beat(&self, client: ClientIndex) -> usize {
         self.ring.layout().geometry.workers as usize + usize::from(client.0)
     }
 

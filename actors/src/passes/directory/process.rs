@@ -64,7 +64,7 @@ impl ProcessIdentity {
     /// Returns `true` if the process is known to have exited. `here` is the identity of the calling
     /// process. Returns `false` if the caller cannot identify the process, for example because the
     /// two are in different PID namespaces.
-    pub fn is_gone(&self, here: &Self) -> bool {
+    pub(crate) fn is_gone(&self, here: &Self) -> bool {
         let is_known = self.namespace != 0 && self.namespace == here.namespace && self.start != 0;
         is_known && start_of(self.pid) != self.start
     }

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use meshwork::passes::{PassRegistry, Spin, WorkerThread};
+use meshwork::passes::{PassRegistry, Spin, };
+use meshwork_actors::passes::worker::thread::WorkerThread;
 use tempfile::TempDir;
 
 use super::Place;

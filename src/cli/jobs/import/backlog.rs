@@ -4,10 +4,10 @@
 //! Both collections can grow with the input, so they are kept in a temporary SQLite database.
 //! SQLite keeps the database in a small cache, and creates a file only when the cache is full.
 
-use meshwork::JobId;
 use rusqlite::{Connection, OptionalExtension, Result, Row};
 
 use super::record::RecordLocation;
+use crate::JobId;
 
 const SCHEMA: &str = "
     PRAGMA journal_mode = OFF;

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use indicatif::ProgressBar;
-use meshwork::JobId;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
@@ -25,6 +24,7 @@ use super::backlog::ImportBacklog;
 use super::batch::{INVALID_MAX, ImportBatch, ImportEntry};
 use super::record::RecordLocation;
 use super::report::{ImportReport, ImportStopped};
+use crate::JobId;
 use crate::cli::jobs::spec::JobFactory;
 use crate::cli::output;
 use crate::cli::signals::ShutdownSignals;

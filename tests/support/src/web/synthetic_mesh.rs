@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::LocalBoxFuture;
 use meshwork::membership::{HashRing, MemberState};
 use meshwork::monitoring::{HealthReport, Sample};
+use meshwork::web::source::Overviews;
 use meshwork::web::source::{MemberView, Observation, Reading, Source};
 use meshwork::web::{Access, Dashboard, Listener, Serving};
-use meshwork::{JobId, Mesh, NodeId, Overviews};
+use meshwork::{JobId, Mesh, NodeId};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::StoreResult;
 

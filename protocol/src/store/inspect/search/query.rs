@@ -77,6 +77,7 @@ pub struct JobQuery {
 
 impl JobQuery {
     /// Returns `true` if the query allows jobs with `status`.
+    #[doc(hidden)]
     pub fn has_status(&self, status: JobStatus) -> bool {
         self.statuses.is_empty() || self.statuses.contains(&status)
     }

@@ -99,6 +99,7 @@ impl Retention {
     }
 
     /// Iterates over the states whose jobs are eventually deleted, each with its retention period.
+    #[doc(hidden)]
     pub fn ages(&self) -> impl Iterator<Item = (JobState, Duration)> + use<> {
         self.by_state().into_iter().filter_map(|(state, age)| Some((state, age?)))
     }
