@@ -15,8 +15,9 @@ use crate::stores::store::{Store, StoreKind};
 ///
 /// # Errors
 ///
-/// Returns [`StoreError::Unusable`] with the reason, for example if the database is unavailable or a
-/// newer release has upgraded it. The call can then be repeated.
+/// Returns [`StoreError::Unusable`] with the reason, for example if the database is unavailable, a
+/// node of an older release still holds a lease, or a newer release has upgraded the tables. The
+/// call can then be repeated.
 ///
 /// # Cancel safety
 ///

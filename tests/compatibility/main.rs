@@ -4,4 +4,6 @@
 #![cfg(all(feature = "cli", target_os = "linux"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod in_flight;
+mod one_stop;
 mod stores;

@@ -47,6 +47,11 @@ fn released_sqlite_9_store_opens_and_runs() {
     check_sqlite("sqlite-9", &["yearly"]);
 }
 
+#[test]
+fn released_sqlite_10_store_opens_and_runs() {
+    check_sqlite("sqlite-10", &["yearly"]);
+}
+
 /// Adds the rows of a durable actor as version 0.1.2 writes them, because the released store file
 /// contains no actor.
 fn add_actor(file: &rusqlite::Connection) {

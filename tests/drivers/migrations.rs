@@ -49,6 +49,8 @@ async fn check(migrate: impl AsyncFn(&str, &str) -> Applied) {
         server.create(&database, None);
         if from > 0 {
             server.load(&database, &released.join(format!("postgres-{from}.sql")));
+            // Otherwise a migration from version 1 would watch the killed node's lease for a whole term.
+            server.ask(&database, "UPDATE meshwork.nodes SET reaped = true");
         }
         let (url, script) =
             (server.tcp_url(&database), migration_sql_in_transaction("meshwork", from));

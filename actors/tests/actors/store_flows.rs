@@ -71,7 +71,6 @@ fn open(path: &Path) -> StoreHandle {
 async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle {
     store.close().await;
     let revert = "
-        ALTER TABLE job_states DROP is_declared;
         ALTER TABLE job_states DROP strikes; ALTER TABLE nodes DROP struck; DROP TABLE meshwork_subscribers;
         ALTER TABLE job_states DROP deferred_key; DROP INDEX meshwork_successors; ALTER TABLE meshwork_mail DROP successor;
         ALTER TABLE job_states DROP run; ALTER TABLE job_states DROP fresh_run; ALTER TABLE job_states DROP version;
@@ -86,6 +85,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         DROP TABLE meshwork_timers; DROP INDEX ended; ALTER TABLE job_states DROP is_message;
         CREATE INDEX ended ON job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
         DROP INDEX meshwork_live_nodes; DROP INDEX meshwork_departed_nodes; DROP INDEX meshwork_announcers;
+        UPDATE nodes SET renewed_ms = 0;
         DROP TABLE meshwork_parcels; PRAGMA user_version = 8";
     Connection::open(path).unwrap().execute_batch(&format!("{revert}; {changes}")).unwrap();
     open(path)

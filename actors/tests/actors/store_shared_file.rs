@@ -400,7 +400,7 @@ fn dedicated_file_is_repaired_after_a_restore_from_an_sql_dump() {
 
     let folder = tempfile::tempdir().unwrap();
     let looking = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
-    for version in [1, 6, 7] {
+    for version in [1, 6, 7, 10] {
         let path = folder.path().join(format!("{version}.db"));
         fs::write(&path, fs::read(store_file(&format!("sqlite-{version}.db"))).unwrap()).unwrap();
         let ask = |sql: &str| -> i64 {

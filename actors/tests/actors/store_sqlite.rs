@@ -111,7 +111,7 @@ async fn older_database_is_migrated_with_its_jobs() {
     revert_to_version_1(&Connection::open(&path).unwrap());
     let keep = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
     let error = SqliteStore::open(&path, &keep).unwrap_err();
-    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 10 });
+    assert_eq!(error, OpenError::Older { path: path.clone(), found: 1, known: 11 });
 
     let (store, _arbiter) = start_sqlite(&path, &SqliteOptions::default());
     assert_eq!(claim_due(&store, &a, 1).await, [], "what its node runs was not on record");
@@ -157,13 +157,13 @@ fn newer_database_is_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
-    Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 11").unwrap();
+    Connection::open(&path).unwrap().execute_batch("PRAGMA user_version = 12").unwrap();
     let error = refused(&path);
-    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 11, known: 10 });
+    assert_eq!(error, OpenError::Newer { path: path.clone(), found: 12, known: 11 });
     assert_eq!(
         error.to_string(),
         format!(
-            "{} has schema version 11, but this meshwork supports only up to 10; \
+            "{} has schema version 12, but this meshwork supports only up to 11; \
              use the newer meshwork that wrote it",
             path.display()
         )
@@ -192,7 +192,7 @@ async fn writes_fail_after_newer_version_upgrades_database() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let file = Connection::open(t.path()).unwrap();
-    file.execute_batch("PRAGMA user_version = 11").unwrap();
+    file.execute_batch("PRAGMA user_version = 12").unwrap();
     t.clock.advance(Duration::from_secs(1));
     let insert = Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] };
     for _ in 0..2 {

@@ -15,16 +15,10 @@ use crate::setup::finding::{Finding, Severity};
 use crate::stores::store::StoreKind;
 
 #[cfg(any(feature = "sqlite", feature = "postgres-no-provider"))]
-fn outdated(version: i64, needs_stop: bool) -> Finding {
-    let advice = match needs_stop {
-        true => {
-            "older nodes cannot use the new schema, so stop them and back up the database first"
-        }
-        false => "nodes of the previous release keep working",
-    };
+fn outdated(version: i64) -> Finding {
     let text = format!(
         "schema version {version} is from an older meshwork version; this node would upgrade it, \
-         and {advice}"
+         but refuses while older nodes run, so stop them and back up the database first"
     );
     Severity::Warning.of("store", text)
 }
@@ -160,7 +154,7 @@ fn sqlite(
             return Err(unmigrated(found.into()));
         }
         Err(OpenError::Older { found: 0, .. }) => found.push(none_yet),
-        Err(OpenError::Older { found: version, .. }) => found.push(outdated(version.into(), true)),
+        Err(OpenError::Older { found: version, .. }) => found.push(outdated(version.into())),
         Err(error) => return Err(error.to_string()),
     }
     Ok(None)
@@ -221,8 +215,7 @@ async fn open_postgres(
         Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        // Nodes built for schema version 4 keep working after the upgrade. Older nodes do not.
-        Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 4),
+        Err(ConnectError::Older { found, .. }) => outdated(found.into()),
         Err(error) => return Err(error.to_string()),
     });
     Ok(None)

@@ -6,13 +6,13 @@ use meshwork::jobs::JobUpdate;
 use meshwork::prelude::*;
 use meshwork::stores::PostgresOptions;
 use meshwork::{Client, PgTransaction};
-use meshwork_actors::store::postgres::{MIGRATIONS, migrate, migrate_to};
+use meshwork_actors::store::postgres::migrate;
 use meshwork_protocol::output::polls::ACTIVE_FOR;
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::LIMIT;
 use serde::{Deserialize, Serialize};
 
-use super::fixtures::database;
+use super::fixtures::{database, released_database};
 
 #[test]
 fn a_client_works_on_plain_tokio() {
@@ -22,8 +22,7 @@ fn a_client_works_on_plain_tokio() {
 
 #[test_macros::actix]
 async fn a_client_does_not_upgrade_the_schema() {
-    let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
-    migrate_to(&options, &MIGRATIONS[..1]).await.unwrap();
+    let options = PostgresOptions::new(&SERVER.url(&released_database(&SERVER, 1))).unwrap();
     let error = Client::connect(Store::postgres_with(options.clone())).await.unwrap_err();
     assert!(error.to_string().contains("has the older schema version 1"), "{error}");
     assert_eq!(migrate(&options).await.unwrap().from, 1);

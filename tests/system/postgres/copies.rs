@@ -133,7 +133,8 @@ async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
                 SERVER.ask(&copy, "SELECT count(*) FROM meshwork.jobs").parse().unwrap();
 
             migrate(&options(&copy, false)).await.unwrap();
-            assert_eq!(SERVER.ask(&copy, "SELECT oldest FROM meshwork.store"), "4", "{cause}");
+            let oldest = SERVER.ask(&copy, "SELECT oldest FROM meshwork.store");
+            assert_eq!(oldest, MIGRATIONS.len().to_string(), "{cause}");
             let store = connect(options(&copy, false)).await.unwrap();
             let [new] = register(&store, ["new"]).await;
             insert(&store, &new, vec![unclaimed(spec(900_000), "new")]).await;

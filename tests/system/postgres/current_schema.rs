@@ -9,10 +9,10 @@ use super::fixtures::{database, released_database};
 
 /// `current.sql`, wrapped in a migration so that its constants are expanded. The `INSERT` adds the
 /// row in which a migration records the schema version.
-const CURRENT: &[Migration] = &[Migration::Scripts(&[
+const CURRENT: &[Migration] = &[&[
     include_str!("../../../actors/src/store/postgres/schema/current.sql"),
     "INSERT INTO meshwork.store (id, version, oldest) VALUES (1, 0, 1);",
-])];
+]];
 
 async fn apply(database: &str, migrations: &[Migration]) {
     migrate_to(&PostgresOptions::new(&SERVER.url(database)).unwrap(), migrations).await.unwrap();
@@ -27,7 +27,6 @@ async fn current_schema_equals_the_result_of_the_migrations() {
     let documented = database(&SERVER);
     apply(&documented, CURRENT).await;
     let current = catalog(&documented);
-    // An upgrade from version 3 builds some indexes with other statements than a new store does.
     for (version, store) in [(0, database(&SERVER)), (3, released_database(&SERVER, 3))] {
         apply(&store, MIGRATIONS).await;
         let migrated = catalog(&store);

@@ -23,6 +23,10 @@ pub(super) fn database(server: &Server) -> String {
 pub(super) fn released_database(server: &Server, version: usize) -> String {
     let name = database(server);
     server.load(&name, &store_file(&format!("postgres-{version}.sql")));
+    if version == 1 {
+        // Otherwise every migration would watch the killed node's lease for a whole term.
+        server.ask(&name, "UPDATE meshwork.nodes SET reaped = true");
+    }
     name
 }
 

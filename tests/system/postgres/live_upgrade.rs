@@ -186,15 +186,14 @@ async fn upgrade_succeeds_without_client_errors_despite_slow_vacuums_and_role_ti
 async fn migration_lock_covers_every_table_and_view_of_the_current_schema() {
     let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
     migrate(&options).await.unwrap();
-    let check = Migration::Scripts(&["
+    let check: Migration = &["
         DO $$ DECLARE missing text; BEGIN
-            PERFORM meshwork.migration_lock();
             SELECT string_agg(relname, ' ') INTO missing FROM pg_class c
             WHERE relnamespace = 'meshwork'::regnamespace AND relkind IN ('r', 'v') AND NOT EXISTS (
                 SELECT FROM pg_locks WHERE relation = c.oid AND pid = pg_backend_pid() AND mode = 'AccessExclusiveLock'
             );
             ASSERT missing IS NULL, 'add these to migration_lock: ' || missing;
-        END $$;"]);
+        END $$;"];
     migrate_to(&options, &[MIGRATIONS, &[check]].concat()).await.unwrap();
 }
 
@@ -260,37 +259,4 @@ async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_comm
         let said = run_printed("postgres", &name, from).await.unwrap_err();
         assert!(said.contains("but the database has version"), "{said}");
     }
-}
-
-#[test_macros::actix]
-async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
-    let previous = MIGRATIONS.len() - 1;
-    let name = released_database(&SERVER, previous);
-    let (node, observer) = (client("postgres", &name).await, client("postgres", &name).await);
-    let (migrator, script) = (client("postgres", &name).await, migration_sql("meshwork", previous));
-    migrator.batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
-    let commit = async {
-        until_any(&observer, &format!("{LOCK_WAITS} AND query LIKE '%upcoming%'")).await;
-        migrator.batch_execute("COMMIT").await.unwrap();
-    };
-    let request = node.batch_execute("SELECT meshwork.upcoming(0, 'a', NULL)");
-    let error = join(request, commit).await.0.unwrap_err();
-    assert_eq!(error.code().unwrap().code(), "MW003", "{error:?}");
-}
-
-#[test_macros::actix]
-async fn blocked_index_build_names_the_blocking_session_and_can_be_cancelled_and_rerun() {
-    let name = released_database(&SERVER, 3);
-    let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
-    let snapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = nightly; SELECT";
-    app.batch_execute(snapshot).await.unwrap();
-    let cancel = "
-        SELECT pg_cancel_backend(pid) FROM pg_stat_progress_create_index
-        WHERE datname = current_database() AND phase = 'waiting for old snapshots'";
-    let (ran, ()) = join(run_printed("postgres", &name, 3), until_any(&observer, cancel)).await;
-    let said = ran.unwrap_err();
-    assert!(said.contains("has to wait for process") && said.contains("nightly"), "{said}");
-    app.batch_execute("COMMIT").await.unwrap();
-    run_printed("postgres", &name, 3).await.unwrap();
-    assert_eq!(SERVER.ask(&name, "SELECT count(*) FROM pg_index WHERE NOT indisvalid"), "0");
 }

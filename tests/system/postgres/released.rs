@@ -1,9 +1,9 @@
 //! Checks that released PostgreSQL stores still open.
 
 use meshwork_test_support::postgres::Server;
-use meshwork_test_support::released::check_store;
+use meshwork_test_support::released::{check_store, store_file};
 
-use super::fixtures::released_database;
+use super::fixtures::database;
 
 /// Keeps the dump's due jobs due if this machine's clock is earlier than the dump. It changes
 /// nothing on other machines. Append the time of the dump to complete the statement.
@@ -13,7 +13,8 @@ const KEEP_DUE: &str = "
 
 fn check_postgres(version: usize, last_due_ms: u64, schedules: &[&str]) {
     let server = Server::start(false);
-    let database = released_database(&server, version);
+    let database = database(&server);
+    server.load(&database, &store_file(&format!("postgres-{version}.sql")));
     server.ask(&database, &format!("{KEEP_DUE} {last_due_ms}"));
     check_store(&format!("postgres-{version}"), &server.url(&database), schedules);
 }
@@ -36,4 +37,9 @@ fn released_postgres_3_store_opens_and_runs() {
 #[test]
 fn released_postgres_4_store_opens_and_runs() {
     check_postgres(4, 1_798_861_400_000, &["yearly"]);
+}
+
+#[test]
+fn released_postgres_5_store_opens_and_runs() {
+    check_postgres(5, 1_799_103_800_000, &["yearly"]);
 }

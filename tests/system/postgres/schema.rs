@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use meshwork_actors::store::postgres::{
-    ConnectError, MIGRATIONS, Migrated, Migration, PostgresOptions, migrate, migrate_to,
-    migration_sql, migration_sql_in_transaction,
+    ConnectError, MIGRATIONS, Migrated, PostgresOptions, migrate, migration_sql,
+    migration_sql_in_transaction,
 };
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState, Terms};
 use meshwork_protocol::store::*;
@@ -48,31 +48,6 @@ async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99, oldest = 99");
     let renewed = ask(&t.store, Renew { owner: a }).await;
     assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
-}
-
-#[test_macros::actix]
-async fn migration_is_refused_until_the_leases_of_nodes_before_schema_version_4_have_ended() {
-    let endings = [
-        (2, "reaped = true"),
-        (3, "renewed_ms = renewed_ms - 61000"),
-        (4, "generation_of_4 = generation"),
-    ];
-    for (version, ending) in endings {
-        let database = released_database(&SERVER, version);
-        let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
-        let versions = || SERVER.ask(&database, "SELECT version, oldest FROM meshwork.store");
-        let lease = "
-            INSERT INTO meshwork.nodes (id, generation, reaped, renewed_ms)
-            VALUES ('behind', 1, false, meshwork.server_ms())";
-        SERVER.ask(&database, lease);
-        let error = migrate(&options).await.unwrap_err().to_string();
-        assert!(error.contains("hold leases: behind; upgrade them to 0.1.3 first"), "{error}");
-        assert_eq!(versions(), format!("{version}|2"));
-
-        SERVER.ask(&database, &format!("UPDATE meshwork.nodes SET {ending} WHERE id = 'behind'"));
-        migrate(&options).await.unwrap();
-        assert_eq!(versions(), format!("{}|4", MIGRATIONS.len()));
-    }
 }
 
 /// Enqueues a job by SQL and one through the store, and runs both.
@@ -150,10 +125,9 @@ async fn printed_sql_creates_a_schema_that_nodes_accept() {
 async fn migrated_definitions(database: &str) -> Vec<String> {
     let url = SERVER.url(database);
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
-    // An upgrade keeps these obsolete objects, because statements and views may refer to them.
+    // An upgrade keeps the overloads that it supersedes, because statements may still call them.
     let retired = "
-        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'
-        UNION ALL SELECT 'DROP TYPE ' || oid::regclass || ' CASCADE;' FROM pg_class WHERE relname ~ '_before_migration$'";
+        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname ~ '^enqueue_v[12]$'";
     SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");
@@ -250,6 +224,35 @@ async fn upgrade_gives_new_functions_the_owner_and_grants_of_the_old_ones() {
 }
 
 #[test_macros::actix]
+async fn upgrade_drops_the_leftovers_of_earlier_upgrades_unless_the_application_uses_them() {
+    let database = released_database(&SERVER, 5);
+    let leftovers = "
+        CREATE TYPE meshwork.caller_before_migration AS (node integer);
+        CREATE FUNCTION meshwork.enqueue_v2(handler text, arguments text) RETURNS uuid
+            LANGUAGE sql AS 'SELECT meshwork.enqueue($1, $2)';
+        CREATE FUNCTION meshwork.enqueue_v2(handler text, arguments json) RETURNS uuid
+            LANGUAGE sql AS 'SELECT meshwork.enqueue($1, $2)';
+        CREATE VIEW public.welcome AS SELECT meshwork.enqueue_v2('idle', '1'::json)";
+    SERVER.ask(&database, leftovers);
+    migrate(&PostgresOptions::new(&SERVER.url(&database)).unwrap()).await.unwrap();
+    let left = "
+        SELECT oid::regprocedure::text FROM pg_proc WHERE proname = 'enqueue_v2'
+        UNION ALL SELECT typname FROM pg_type WHERE typname ~ '_before_migration$'";
+    assert_eq!(SERVER.ask(&database, left), "meshwork.enqueue_v2(text,json)");
+    assert_eq!(SERVER.ask(&database, "SELECT count(enqueue_v2) FROM welcome"), "1");
+}
+
+#[test_macros::actix]
+async fn upgrade_replaces_the_indexes_that_an_interrupted_upgrade_left_behind() {
+    let interrupted = released_database(&SERVER, 3);
+    let leftovers = "
+        CREATE INDEX signal_ids ON meshwork.mail (job); CREATE INDEX open_waits_invalid ON meshwork.steps (job)";
+    SERVER.ask(&interrupted, leftovers);
+    let new = migrated_definitions(&database(&SERVER)).await;
+    assert!(migrated_definitions(&interrupted).await == new);
+}
+
+#[test_macros::actix]
 async fn upgrade_from_version_1_keeps_the_jobs_of_many_queues() {
     let database = released_database(&SERVER, 1);
     let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
@@ -286,44 +289,6 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
     assert!(waiting.eq([(queue(11), 1), (queue(12), 1)]));
     assert_eq!(pause(11, false).await, Ok(true));
     assert_eq!(brief(&claim_due(&t.store, &a, 99).await), [(id(11), 1, 1)]);
-}
-
-/// The index build has to wait for a transaction that stays open for longer than any request may take.
-#[test_macros::actix]
-async fn slow_migration_neither_times_out_nor_disrupts_running_nodes() {
-    let t = Subject::postgres().await;
-    let [a] = register(&t.store, ["a"]).await;
-    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
-    options.busy_wait = Duration::from_millis(100);
-    let add = Migration::Scripts(&["ALTER TABLE meshwork.nodes ADD COLUMN later text;"]);
-    let index = Migration::Index { name: "by_tenant", on: "meshwork.job_states (tenant)" };
-    let next = [MIGRATIONS, &[add, index]].concat();
-    let user = client(&t).await;
-    user.batch_execute("BEGIN; UPDATE meshwork.job_states SET progress = NULL").await.unwrap();
-    let work = async {
-        let building =
-            "SELECT count(*) FROM pg_stat_progress_create_index WHERE datname = current_database()";
-        let (watcher, mut seen) = (client(&t).await, 0);
-        for n in 0..1_000 {
-            insert(&t.store, &a, vec![claimed(n, &a)]).await;
-            seen += watcher.query_one(building, &[]).await.unwrap().get::<_, i64>(0);
-            if seen == 15 {
-                return user.batch_execute("COMMIT").await.unwrap();
-            }
-            actix_rt::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("the index is not being built");
-    };
-    let (migrated, ()) = join(join_all([(); 2].map(|()| migrate_to(&options, &next))), work).await;
-    assert!(
-        migrated.iter().all(|it| it.as_ref().is_ok_and(|it| it.to == next.len())),
-        "{migrated:?}"
-    );
-    let is_valid =
-        "SELECT indisvalid FROM pg_index WHERE indexrelid = 'meshwork.by_tenant'::regclass";
-    assert_eq!(SERVER.ask(&t.database(), is_valid), "t");
-    assert_eq!(renew(&t.store, &a).await, Ok(vec![]), "a running node goes on");
-    register(&open(&SERVER.url(&t.database())).await, ["b"]).await;
 }
 
 #[test_macros::actix]

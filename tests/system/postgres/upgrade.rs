@@ -1,5 +1,5 @@
-//! Upgrades a mesh under load, one node at a time, to a release with one more wire version and more
-//! migrations.
+//! Replaces the nodes of a mesh under load, one at a time, with a release that has the same schema and
+//! one more wire version.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -9,20 +9,13 @@ use std::time::Duration;
 use actix_rt::time::sleep;
 use futures_util::future::join;
 use meshwork::prelude::*;
-use meshwork::stores::PostgresOptions;
 use meshwork::{JobId, Ticket};
-use meshwork_actors::store::postgres::{MIGRATIONS, Migration, migrate_to};
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::{is_unlinked, unless_unlinked};
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::database;
-
-const NEXT_RELEASE: [Migration; 2] = [
-    Migration::Scripts(&["ALTER TABLE meshwork.job_states ADD COLUMN next text;"]),
-    Migration::Index { name: "by_next", on: "meshwork.job_states (next) WHERE next IS NOT NULL" },
-];
 
 #[derive(Serialize, Deserialize)]
 struct Note;
@@ -77,9 +70,6 @@ async fn rolling_upgrade_under_load_runs_every_job_exactly_once() {
             let other = nodes[(n + 1) % 3].clone();
             entrance.replace(other.clone());
             nodes[n].shutdown(Duration::from_secs(60)).await;
-            // Each new node migrates when it starts.
-            let migrations = [MIGRATIONS, &NEXT_RELEASE].concat();
-            migrate_to(&PostgresOptions::new(&url).unwrap(), &migrations).await.unwrap();
             nodes[n] = start(n, 1, Some(&other)).await;
             let is_whole = |node: &Mesh| {
                 node.hash_ring().len() == 3

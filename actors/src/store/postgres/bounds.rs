@@ -39,7 +39,7 @@ pub(super) const NOTIFIED_MESSAGES_MAX: usize = 8;
 pub(super) const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// How long a migration waits for its table locks before it backs off. While it waits, it blocks
-/// the nodes' statements on those tables.
+/// the application's statements on those tables.
 pub(super) const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// The backoff after a node fails to open an additional connection. Each refused login costs the

@@ -1,25 +1,20 @@
 //! Creates and upgrades the schema.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, timeout};
 use futures_util::future::BoxFuture;
-use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{AsyncMessage, Client, Error, Row};
+use tokio_postgres::{Client, Error, Row};
 
 use super::bounds::{MIGRATION_LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
 use super::connect::{ConnectFailure, RawConnection, connect, explain};
-use super::migration_plan::{ConcurrentIndex, MigrationPhase, begin, lift_timeouts};
+use super::migration_plan::{begin, lift_timeouts, upgrade};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
 use crate::store::bounds::BUSY_WAIT;
 use crate::store::migrated::Migrated;
-
-/// How often a migration reports the transactions that an index build is waiting for.
-const MIGRATION_REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// The maximum number of attempts of a migration to lock its tables. Together they take about five
 /// minutes.
@@ -29,7 +24,7 @@ const MIGRATION_TRIES_MAX: u32 = 50;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// A newer meshwork has changed the schema in a way that this version cannot use.
+    /// A newer meshwork has upgraded the schema.
     #[error(
         "{database} has schema version {found}, but this meshwork supports only up to {known}; \
          use the newer meshwork that wrote it"
@@ -65,8 +60,8 @@ pub enum ConnectError {
 ///
 /// # Errors
 ///
-/// Returns a [`ConnectError`]. No schema version is then left half applied, and the call can be
-/// repeated.
+/// Returns a [`ConnectError`], for example if a migration is due and a node holds a lease. No
+/// migration is then applied, and the call can be repeated.
 pub async fn migrate(options: &PostgresOptions) -> Result<Migrated, ConnectError> {
     migrate_to(options, MIGRATIONS).await
 }
@@ -80,7 +75,7 @@ pub async fn migrate_to(
     options: &PostgresOptions,
     migrations: &[Migration],
 ) -> Result<Migrated, ConnectError> {
-    let (mut migrator, found) = Migrator::connect(options, migrations, Duration::ZERO).await?;
+    let (migrator, found) = Migrator::connect(options, migrations, Duration::ZERO).await?;
     let found = migrator.repair(found).await?;
     let to = migrator.upgrade(found).await?.version;
     Ok(Migrated { from: found.version, to })
@@ -92,7 +87,7 @@ pub(super) fn prepare(
     wait: Duration,
 ) -> BoxFuture<'_, Result<i64, ConnectError>> {
     Box::pin(async move {
-        let (mut migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
+        let (migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
         // Never repair an empty copy automatically: only the operator knows whether its rows are still
         // to be loaded.
         if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
@@ -127,8 +122,6 @@ struct Migrator<'a> {
     options: &'a PostgresOptions,
     migrations: &'a [Migration],
     client: Client,
-    messages: mpsc::Receiver<AsyncMessage>,
-    is_pooled: bool,
 }
 
 impl<'a> Migrator<'a> {
@@ -161,9 +154,12 @@ impl<'a> Migrator<'a> {
         migrations: &'a [Migration],
     ) -> Result<(Self, SchemaInfo), ConnectFailure> {
         let connected = async {
-            let RawConnection { client, messages, is_pooled, .. } =
-                connect_without_timeouts(options).await?;
-            let migrator = Self { options, migrations, client, messages, is_pooled };
+            let RawConnection { client, is_pooled, .. } = connect(options).await?;
+            // A session's settings would reach the other clients of a pooler.
+            if !is_pooled {
+                client.batch_execute(&lift_timeouts(false)).await?;
+            }
+            let migrator = Self { options, migrations, client };
             let found = migrator.read().await?;
             Ok((migrator, found))
         };
@@ -193,23 +189,15 @@ impl<'a> Migrator<'a> {
         self.read().await.map_err(refused)
     }
 
-    async fn upgrade(&mut self, mut found: SchemaInfo) -> Result<SchemaInfo, ConnectError> {
+    async fn upgrade(&self, mut found: SchemaInfo) -> Result<SchemaInfo, ConnectError> {
         let options = self.options;
         let refused = |e: Error| failed(options, explain(&e));
         if found.version == 0 {
             self.check_encoding().await?;
         }
         let (known, mut tries) = (self.migrations.len(), 1);
-        let is_index = |migration: &Migration| matches!(migration, Migration::Index { .. });
-        let mut builder = None;
-        if matches!(self.migrations.get(found.version), Some(Migration::Indexed { .. }))
-            || self.migrations.iter().skip(found.version).any(is_index)
-        {
-            let connection = connect_without_timeouts(options).await;
-            builder = Some(connection.map_err(|it| failed(options, it.reason))?.client);
-        }
         while found.version < known {
-            match self.apply_phase(builder.as_ref()).await {
+            match self.apply().await {
                 Ok(true) => {}
                 Ok(false) => sleep(RECONNECT_BACKOFF).await,
                 Err(e)
@@ -223,11 +211,6 @@ impl<'a> Migrator<'a> {
                     self.client.batch_execute("ROLLBACK").await.map_err(refused)?;
                     sleep(2 * MIGRATION_LOCK_WAIT).await;
                 }
-                Err(e) if self.is_pooled && e.code().is_some_and(is_timeout) => {
-                    let remedy = "an index build cannot lift the role's timeouts behind a pooler, \
-                                  so migrate over a direct connection";
-                    return Err(failed(options, format!("{}; {remedy}", explain(&e))));
-                }
                 Err(e) => return Err(refused(e)),
             }
             found = self.read().await.map_err(refused)?;
@@ -239,60 +222,23 @@ impl<'a> Migrator<'a> {
         Ok(found)
     }
 
-    /// Applies the next migration phase, using the connection `builder` for statements that run
-    /// outside the transaction. Returns `false` if another process is migrating.
-    async fn apply_phase(&mut self, builder: Option<&Client>) -> Result<bool, Error> {
+    /// Applies the missing migrations. Returns `false` if another process is migrating.
+    async fn apply(&self) -> Result<bool, Error> {
         self.client.batch_execute(&begin()).await?;
-        // Do not wait for the lock. Waiting holds a snapshot, which would block the lock holder's
-        // index build.
+        // The other migration may take longer than this transaction may wait for a lock.
         let lock = "SELECT pg_try_advisory_xact_lock({MIGRATION_LOCK})";
         let is_alone: bool = self.row(lock).await?.try_get(0)?;
-        let version = if is_alone { self.read().await?.version } else { usize::MAX };
-        if version >= self.migrations.len() {
+        let from = if is_alone { self.read().await?.version } else { usize::MAX };
+        let version = self.migrations.len();
+        if from >= version {
             self.client.batch_execute("ROLLBACK").await?;
             return Ok(is_alone);
         }
-        let (phase, schema) = (MigrationPhase::at(self.migrations, version), self.options.schema());
-        if let Some(builder) = builder {
-            for index in &phase.indexes {
-                self.build(index, builder).await?;
-            }
-        }
-        self.client.batch_execute(&in_schema(&phase.script, schema)).await?;
+        let script = upgrade(self.migrations, from);
+        self.client.batch_execute(&in_schema(&script, self.options.schema())).await?;
         self.client.batch_execute("COMMIT").await?;
-        tracing::info!(database = %self.options, version = phase.to, "applied a schema migration");
+        tracing::info!(database = %self.options, version, "applied a schema migration");
         Ok(true)
-    }
-
-    async fn build(&mut self, index: &ConcurrentIndex, builder: &Client) -> Result<(), Error> {
-        // Skip a complete index. An earlier attempt may have built it, and then timed out waiting
-        // for a table lock.
-        if self.row(&format!("SELECT {}", index.is_built())).await?.try_get::<_, bool>(0)? {
-            return Ok(());
-        }
-        // This query also closes the previous query's portal, which releases its snapshot.
-        self.report_blockers(index).await?;
-        for statement in index.build() {
-            let statement = in_schema(&statement, self.options.schema());
-            let mut running = pin!(builder.batch_execute(&statement));
-            loop {
-                match timeout(MIGRATION_REPORT_EVERY, &mut running).await {
-                    Ok(result) => break result?,
-                    Err(_) => self.report_blockers(index).await?,
-                }
-            }
-        }
-        Ok(())
-    }
-
-    async fn report_blockers(&mut self, index: &ConcurrentIndex) -> Result<(), Error> {
-        while self.messages.try_recv().is_ok() {}
-        let report = in_schema(&index.report_blockers(), self.options.schema());
-        self.client.batch_execute(&report).await?;
-        if let Ok(AsyncMessage::Notice(warning)) = self.messages.try_recv() {
-            self.report_wait(warning.message());
-        }
-        Ok(())
     }
 
     fn report_wait(&self, reason: &str) {
@@ -355,22 +301,6 @@ pub(super) fn report_late(options: &PostgresOptions, reason: &str, wait: Duratio
         runbook = "docs/runbook/stores.md#late-database",
         "the database is not available yet; waiting for it",
     );
-}
-
-/// Connects, and disables the database role's timeouts unless the connection goes through a pooler.
-async fn connect_without_timeouts(
-    options: &PostgresOptions,
-) -> Result<RawConnection, ConnectFailure> {
-    let connection = connect(options).await?;
-    if !connection.is_pooled {
-        connection.client.batch_execute(&lift_timeouts(false)).await?;
-    }
-    Ok(connection)
-}
-
-/// Returns `true` for the errors of `statement_timeout` and `transaction_timeout`.
-fn is_timeout(state: &SqlState) -> bool {
-    *state == SqlState::QUERY_CANCELED || state.code() == "25P04"
 }
 
 fn failed(options: &PostgresOptions, reason: String) -> ConnectError {

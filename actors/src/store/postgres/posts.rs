@@ -69,7 +69,6 @@ struct StepRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     room: Option<usize>,
     renews_attempts: bool,
-    declares: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -152,7 +151,6 @@ impl From<PendingRequest<SaveStep>> for Post {
             room,
             renews_attempts: *renews_attempts,
             version: *version,
-            declares: true,
             forgets: forgets.iter().map(|name| &**name).collect(),
             withdraws: withdraws.iter().map(|name| &**name).collect(),
             tie,
@@ -189,17 +187,16 @@ impl From<PendingRequest<ReadSteps>> for Post {
 
 fn flow_query(ResumeFlow { job, known }: &ResumeFlow) -> String {
     let (run, since) = known.map(|(run, token)| (run, number(token.0))).unzip();
-    serde_json::json!({ "flow": job, "run": run, "since": since, "knows_declared": true })
-        .to_string()
+    serde_json::json!({ "flow": job, "run": run, "since": since }).to_string()
 }
 
 /// The result of `meshwork.read_flow`.
-type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String>, bool, bool);
+type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String>, bool);
 
 fn changes(row: Option<FlowRow>) -> FlowChanges {
     let Some(row) = row else { return FlowChanges::default() };
     let (run, fresh_run, version, has_compensations, is_cancelled, steps, ..) = row;
-    let (.., is_partial, now_ms, quiet, has_output, _) = row;
+    let (.., is_partial, now_ms, quiet, has_output) = row;
     let steps = records(steps);
     let flow =
         StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, has_output, steps };

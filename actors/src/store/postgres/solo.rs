@@ -10,10 +10,10 @@ use super::flows::children::Claimant;
 use super::query::{Query, query};
 use super::rows::{number, saturated, uuid};
 
-const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7, $8)";
-const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7)";
+const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";
 const CHILD: &str =
-    "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
+    "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 const SIGNAL: &str = "SELECT meshwork.solo_signal($1, $2, $3, $4, $5, $6)";
 
 /// A request that may qualify for the fast path.
@@ -52,17 +52,7 @@ impl Solo {
         let (flow, token, name) = (uuid(&it.claim.job), number(it.claim.token.0), &*it.name);
         Some(match (&it.value, &it.jobs[..]) {
             (StepValue::Result(json), []) => {
-                query!(
-                    STEP,
-                    epoch,
-                    lock_ms,
-                    flow,
-                    token,
-                    name,
-                    &**json,
-                    it.ran_ms.map(saturated),
-                    true
-                )
+                query!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated),)
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
                 let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));
@@ -76,7 +66,6 @@ impl Solo {
                     MailSource::join(sources),
                     timeout_ms,
                     room,
-                    true
                 )
             }
             (StepValue::Result(json), [child]) => {
@@ -97,7 +86,6 @@ impl Solo {
                     &*child.spec.arguments,
                     claimant.starts?,
                     it.child_kind == ChildKind::Attached,
-                    true,
                 )
             }
             _ => return None,

@@ -23,7 +23,8 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
-    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
+    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, \
+    $22, $23)";
 
 /// The parameters of one exchange. A retry sends the same parameters.
 pub(super) struct ExchangeCall<'a> {
@@ -60,8 +61,11 @@ impl ClaimColumns {
 struct CompletionColumns<'a> {
     claims: ClaimColumns,
     states: Vec<i16>,
-    delays_ms: Vec<Option<i64>>,
-    runs: Vec<Option<&'a AttemptDetails>>,
+    delays_ms: Vec<i64>,
+    aheads_ms: Vec<Option<i64>>,
+    runs_ms: Vec<Option<i64>>,
+    /// The attempts' logs, by position.
+    logs: SortedMap<usize, &'a str>,
     are_interrupted: Vec<bool>,
     texts: Vec<Cow<'a, str>>,
 }
@@ -83,23 +87,14 @@ impl<'a> CompletionColumns<'a> {
         };
         self.claims.push(claim);
         self.states.push(state.number().into());
-        self.delays_ms
-            .push(Some(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX)));
-        self.runs.push(run);
+        self.delays_ms.push(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX));
+        self.aheads_ms.push(run.map(|it| it.ahead_ms.into()));
+        self.runs_ms.push(run.map(|it| it.ran_ms.into()));
+        if let Some(log) = run.and_then(|it| it.log.as_deref()) {
+            self.logs.insert(self.states.len(), log);
+        }
         self.are_interrupted.push(is_interrupted);
         self.texts.push(text(disposition.text()));
-    }
-
-    /// Appends each attempt's `ahead_ms` and `ran_ms` to `delays_ms`, where `finish_jobs` expects
-    /// them. Returns the attempts' logs by position.
-    fn close(&mut self) -> SortedMap<usize, &'a str> {
-        let runs = || self.runs.iter().copied();
-        self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ahead_ms))));
-        self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ran_ms))));
-        runs()
-            .zip(1..)
-            .filter_map(|(run, position)| Some((position, run?.log.as_deref()?)))
-            .collect()
     }
 }
 
@@ -173,7 +168,7 @@ impl<'a> ExchangeCall<'a> {
                 }
             }
         }
-        rare.logs = ends.close();
+        rare.logs = std::mem::take(&mut ends.logs);
         rare.related = relate(&jobs, &mut rows);
         rare.debounced = debounced(&rows);
         rare.demands = demands(&rows);
@@ -248,6 +243,8 @@ impl<'a> ExchangeCall<'a> {
             some(&ends.claims.tokens),
             some(&ends.states),
             some(&ends.delays_ms),
+            some(&ends.aheads_ms),
+            some(&ends.runs_ms),
             some(&ends.are_interrupted),
             some(&ends.texts),
             self.start_stamp + starts.ids.len() as i64,

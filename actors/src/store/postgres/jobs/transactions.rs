@@ -306,5 +306,5 @@ pub(crate) fn transaction_lock(job: &JobId, step: Option<&str>) -> i64 {
 /// Returns the parameter of [`Transactions::step_sql`] for a step whose result is the JSON text `result`.
 pub fn step_parameter(claim: Claim, name: &str, result: &str) -> String {
     let (job, token) = (claim.job.to_string(), claim.token.0);
-    serde_json::json!({ "job": job, "token": token, "name": name, "result": result, "declares": true }).to_string()
+    serde_json::json!({ "job": job, "token": token, "name": name, "result": result }).to_string()
 }

@@ -58,13 +58,12 @@ const NOTE_HANDLERS: &str = "
     ON CONFLICT DO NOTHING";
 const NOTE_QUEUES: &str = "
     INSERT INTO meshwork.set_queues (digest, queues) SELECT $1, $2 WHERE $2 IS NOT NULL ON CONFLICT DO NOTHING";
-/// Begins a lease. Also sets `generation_of_4`, because nodes of schema version 4 ignore `term_ms`
-/// unless that column matches the lease's generation.
+/// Begins a lease.
 const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
         queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
-        must_drain = false, struck = NULL, generation_of_4 = $2, term_ms = $8, renewed_ms = meshwork.unix_ms()
+        must_drain = false, struck = NULL, term_ms = $8, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
 /// Marks a lease as reaped and records how it ended, to distinguish a shutdown from a crash.
 const END: &str = "

@@ -5,6 +5,7 @@
 
 use std::fmt::{Display, Write as _};
 
+use meshwork_protocol::bounds::LEASE_TERM_DEFAULT;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::metadata::METADATA_BYTES_MAX;
 use meshwork_protocol::jobs::bounds;
@@ -121,9 +122,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // The key of the advisory lock that lets one process migrate at a time: "MESHWORK".
         "MIGRATION_LOCK" => &0x4d45_5348_574f_524b_i64,
         "MIGRATION_LOCK_WAIT_MS" => &const { MIGRATION_LOCK_WAIT.as_millis() },
-        // Describes the session that owns a lock, given the lock's `pg_locks` row as `l`. The
-        // session's query text is omitted, because it may contain secrets.
-        "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
+        "LEASE_TERM_DEFAULT_MS" => &const { LEASE_TERM_DEFAULT.as_millis() },
 
         "ANNOUNCE_EVERY_MS" => &const { bounds::ANNOUNCE_EVERY.as_millis() },
         "ARGUMENT_BYTES_MAX" => &meshwork_protocol::bounds::ARGUMENT_BYTES_MAX,

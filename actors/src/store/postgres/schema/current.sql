@@ -22,7 +22,8 @@ CREATE TABLE meshwork.store (
     id bigint NOT NULL,
     -- The name of the mesh that uses the store. Null until a mesh has been assigned.
     mesh text,
-    -- The number of applied migrations, and the oldest schema version whose nodes may still use the store.
+    -- The number of applied migrations, and the oldest schema version whose processes may use the store. A migration
+    -- sets both to the same number. Every release checks `oldest`, and stops if its own version is lower.
     version integer NOT NULL,
     oldest integer NOT NULL DEFAULT 2,
     -- Increases with each migration, and whenever commits may have been lost. Every write names the epoch that its node
@@ -187,8 +188,6 @@ CREATE TABLE meshwork.job_states (
     run integer,
     fresh_run integer,
     version bigint,
-    -- Whether a handler that takes a `FlowContext` has stored a step. It is true or null.
-    is_declared boolean,
     -- Whether the job may have a step with `is_quiet`.
     has_quiet_waits boolean,
     -- Whether the mailbox was at least half full when `check_signal` last counted it.
@@ -199,9 +198,7 @@ CREATE TABLE meshwork.job_states (
     -- Whether the job may have a row in `undoers` or `undo_waits`.
     undoes boolean,
     -- The token with which the job had finished when its family was last unwound.
-    unwound_token bigint,
-    -- Unused. It remains because migrations only add.
-    needs_4 boolean
+    unwound_token bigint
 ) WITH (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
 -- Queued jobs in the order of claims, for one affinity and for all. The lane comes first, so that a claim reads only
 -- jobs that its node can run.
@@ -602,8 +599,6 @@ CREATE TABLE meshwork.nodes (
     -- When the lease was registered or last renewed, and its term.
     renewed_ms bigint NOT NULL DEFAULT 0,
     term_ms bigint,
-    -- The last generation that was registered under schema version 4 or later. `term_ms` belongs to that generation.
-    generation_of_4 bigint,
     -- The epoch in which the generation was registered, and the stamp of that request.
     epoch bigint NOT NULL DEFAULT 0,
     stamp bigint,

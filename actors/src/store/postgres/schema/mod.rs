@@ -9,13 +9,11 @@
 //! change. The files in `functions` define each function, type, trigger and view once, in its
 //! current form. They run at the end of the newest migration, so changing them after a release
 //! requires a new migration. The files in `upgrade` run before and after every migration, and
-//! handle locks, owners and privileges. `transitions.sql` defines the changes of a job's state that
+//! handle leases, locks, owners and privileges. `transitions.sql` defines the changes of a job's state that
 //! functions and statements share.
 //!
-//! Nodes of the previous release keep working during and after a migration. It therefore only adds
-//! to the tables, and every function that those nodes call keeps its signature. An index on an
-//! existing table is a [`Migration::Index`] or part of a [`Migration::Indexed`]. A migration that does
-//! break older nodes raises `store.oldest`, which makes them stop.
+//! A node works only on its own schema version, so a migration refuses to run while a node holds a
+//! lease. Applications keep running, so the functions and views that they use keep their object ids.
 
 mod constants;
 mod encodings;
@@ -23,65 +21,18 @@ mod transitions;
 
 use super::options::SCHEMA_DEFAULT;
 
-/// An upgrade from one schema version to the next.
-#[derive(Clone, Copy, Debug)]
-pub enum Migration {
-    /// Scripts that run in a transaction.
-    Scripts(&'static [&'static str]),
-    /// An index that is built without blocking writes.
-    Index {
-        /// The name of the index.
-        name: &'static str,
-        /// The part of the index definition after `ON`.
-        on: &'static str,
-    },
-    /// Scripts that need indexes on columns of the previous version.
-    ///
-    /// An upgrade from the previous version builds the indexes first, without blocking writes. An
-    /// upgrade from an earlier version builds them inside its transaction: it cannot commit an
-    /// intermediate version, because only the newest version has functions.
-    Indexed {
-        /// Each index's name, and the part of its definition after `ON`.
-        indexes: &'static [(&'static str, &'static str)],
-        /// Scripts that run in a transaction.
-        scripts: &'static [&'static str],
-    },
-}
-
-/// The indexes that schema version 4 adds. They index expressions rather than columns, so that the
-/// planner cannot choose another index for their queries.
-const FLOW_INDEXES: &[(&str, &str)] = &[
-    ("signal_ids", "meshwork.mail ((job::text || source || ' ' || id)) WHERE child IS NULL"),
-    (
-        "pending_mail",
-        "meshwork.mail ((job::text || source), seq) \
-         WHERE CASE WHEN source LIKE 'signal %' THEN NOT is_read ELSE ready_ms IS NULL END",
-    ),
-    (
-        "open_waits",
-        "meshwork.steps ((job::text || CASE WHEN strpos(awaits, chr(10)) = 0 THEN awaits ELSE '' END) \
-         COLLATE \"C\", (token + 0)) WHERE awaits IS NOT NULL",
-    ),
-    // A temporary index, which the migration uses and then drops.
-    (
-        "ties_by_time",
-        "meshwork.mail ((coalesce(ready_ms, at_ms))) WHERE source NOT LIKE 'signal %'",
-    ),
-];
-
-/// Locks all tables and views for a migration script, without deadlocking the sessions that use
-/// them.
-pub(super) const LOCK: &str = "DO $$ BEGIN PERFORM meshwork.migration_lock(); END $$;\n";
+/// The scripts that lead from one schema version to the next.
+pub type Migration = &'static [&'static str];
 
 /// The migrations of this version, in order. `store.version` is the number that have been applied.
 pub const MIGRATIONS: &[Migration] = &[
-    Migration::Scripts(&[include_str!("migrations/1.sql")]),
-    Migration::Scripts(&[LOCK, include_str!("migrations/2.sql")]),
-    Migration::Scripts(&[LOCK, include_str!("migrations/3.sql")]),
-    Migration::Indexed { indexes: FLOW_INDEXES, scripts: &[include_str!("migrations/4.sql")] },
-    Migration::Scripts(&[
-        LOCK,
-        include_str!("migrations/5.sql"),
+    &[include_str!("migrations/1.sql")],
+    &[include_str!("migrations/2.sql")],
+    &[include_str!("migrations/3.sql")],
+    &[include_str!("migrations/4_indexes.sql"), include_str!("migrations/4.sql")],
+    &[include_str!("migrations/5.sql")],
+    &[
+        include_str!("migrations/6.sql"),
         // The order matters: a type or a `LANGUAGE sql` function must be defined after
         // everything that it refers to.
         include_str!("functions/before.sql"),
@@ -134,7 +85,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/jobs/announce.sql"),
         include_str!("functions/jobs/enqueue_json.sql"),
         include_str!("functions/after.sql"),
-    ]),
+    ],
 ];
 
 /// Adapts the store's own SQL to `schema`, which needs no quoting. User data is never part of `sql`.

@@ -6,7 +6,9 @@ DO $$
 DECLARE
     -- The version was in the missing row.
     found integer := CASE WHEN to_regprocedure('meshwork.has_older_nodes()') IS NOT NULL THEN 4
-        WHEN to_regclass('meshwork.undo_waits') IS NOT NULL THEN 5
+        WHEN to_regclass('meshwork.undo_waits') IS NOT NULL THEN CASE WHEN EXISTS (
+            SELECT FROM pg_attribute WHERE attrelid = 'meshwork.nodes'::regclass AND attname = 'generation_of_4'
+        ) THEN 5 ELSE 6 END
         WHEN to_regtype('meshwork.insertion') IS NOT NULL AND to_regclass('meshwork.announced_ms') IS NOT NULL THEN 3
         WHEN to_regclass('meshwork.announced_ms') IS NOT NULL THEN 2 ELSE 1 END;
 BEGIN
@@ -26,7 +28,7 @@ BEGIN
         UPDATE meshwork.limits SET scope = scope;
     END IF;
     IF found >= 5 THEN
-        UPDATE meshwork.store SET oldest = 4;
+        UPDATE meshwork.store SET oldest = CASE found WHEN 5 THEN 4 ELSE found END;
     END IF;
 END $$;
 

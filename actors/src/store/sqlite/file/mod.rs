@@ -2,6 +2,7 @@
 
 pub(super) mod dump;
 pub(super) mod identity;
+mod leases;
 pub(super) mod open;
 pub(super) mod pages;
 pub(super) mod statistics;

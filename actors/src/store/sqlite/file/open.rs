@@ -12,6 +12,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 
 use super::dump::{FIRST_ROWS, lacks_rows, version_by_tables};
 use super::identity::{DatabaseFiles, beside, log_of};
+use super::leases::ExpiredLeases;
 use super::pages::{can_shrink, used_bytes};
 use crate::platform::files;
 use crate::store::StoreClock;
@@ -124,6 +125,15 @@ pub enum OpenError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { path: PathBuf, found: u32, known: u32 },
+    /// The database has the schema of an older version of meshwork, whose nodes still hold leases.
+    #[error(
+        "{}: schema version {found} cannot be upgraded while these nodes hold leases: {}; stop them \
+         and try again, or if they were killed, wait until their leases have expired",
+        path.display(),
+        nodes.join(", ")
+    )]
+    #[allow(missing_docs, reason = "named in the message")]
+    InUse { path: PathBuf, found: u32, nodes: Vec<String> },
     /// The file has the tables of a store but lacks its application id or its initial rows, and the
     /// `upgrade` option is turned off.
     #[error(
@@ -348,7 +358,7 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<OpenedDatabase, Open
     // Without this, SQLite replans a statement on every bind if a parameter could affect the use of
     // a partial index.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
-    let layout = migrate(path, &mut connection, options.upgrade)?;
+    let layout = migrate(path, &mut connection, options)?;
     let log = open_log(path).map_err(|e| {
         let reason = format!("its write-ahead log (-wal) cannot be opened: {e}");
         OpenFailure::Known(OpenError::Failed { path: path.to_owned(), reason })
@@ -461,19 +471,30 @@ fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32),
     Ok((layout, 0))
 }
 
-fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<Layout, OpenFailure> {
+fn migrate(
+    path: &Path,
+    connection: &mut Connection,
+    options: &SqliteOptions,
+) -> Result<Layout, OpenFailure> {
     let ((layout, found), known) = (check(path, connection)?, MIGRATIONS.len() as u32);
     if found == known && !is_incomplete(connection, layout, found)? {
         return Ok(layout);
     }
-    if !upgrade {
+    if !options.upgrade {
         return Err(OpenFailure::Known(OpenError::Older { path: path.to_owned(), found, known }));
     }
+    let expired = ExpiredLeases::read(connection, layout, found, &options.clock)?;
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     // Check again under the lock, because another process may have migrated the file.
     let (layout, version) = check(path, &transaction)?;
     if version == 0 {
         tracing::info!(path = %path.display(), "creating a new SQLite database");
+    } else if version < known {
+        let nodes = expired.holders(&transaction, layout)?;
+        if !nodes.is_empty() {
+            let path = path.to_owned();
+            return Err(OpenFailure::Known(OpenError::InUse { path, found: version, nodes }));
+        }
     }
     let is_repair = is_incomplete(&transaction, layout, version)?;
     let mut migrations = MIGRATIONS[version as usize..].iter().copied().flatten();

@@ -39,7 +39,7 @@ pub(crate) const OPEN_WAITS: &str = sql!("
     SELECT w.awaits, w.wake_ms, s.priority
     FROM job_states s CROSS JOIN meshwork_steps w INDEXED BY meshwork_open_waits ON w.job = s.seq
     WHERE s.seq = ?1 AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL
-        AND (s.state = " SCHEDULED " OR s.state = " FAILED " AND s.is_declared AND NOT " {IS_DISTANT("s.due_ms", "?2")} ")");
+        AND (s.state = " SCHEDULED " OR s.state = " FAILED " AND NOT " {IS_DISTANT("s.due_ms", "?2")} ")");
 const ROUSE: &str = "
     UPDATE meshwork_steps INDEXED BY meshwork_quiet_waits SET is_quiet = NULL, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
     WHERE job = ?1 AND is_quiet AND instr(char(10) || awaits || char(10), char(10) || ?2 || char(10))";

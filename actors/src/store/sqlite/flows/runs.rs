@@ -28,7 +28,7 @@ const FLOW: &str = sql!("
         cancelled AND state = " RUNNING ", EXISTS (
             SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes
             WHERE job = s.seq AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL
-        ), has_output IS NOT NULL, is_declared IS NOT NULL
+        ), has_output IS NOT NULL
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
@@ -59,8 +59,6 @@ const LATER_CHILDREN: &str = sql!("
     WHERE w.job = ?1 AND w.seq + 0 >= ?2 AND m.is_attached");
 const DISCARD: &str = "
     DELETE FROM meshwork_steps WHERE job = ?1 AND seq + 0 >= ?2 RETURNING name, received, iif(received, result, NULL)";
-const UNDECLARE: &str = "
-    UPDATE job_states SET is_declared = NULL WHERE seq = ?1 AND NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = ?1)";
 const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE seq = ?1";
 const RESTORE_KEPT: &str = "
     UPDATE meshwork_mail SET is_read = 0, kept_by = NULL
@@ -173,7 +171,6 @@ impl Operation for Rewind {
         tx.connection.prepare_cached(NEXT_RUN)?.execute([flow.seq])?;
         tx.connection.prepare_cached(END_QUIET)?.execute([flow.seq])?;
         discard(tx, flow.seq, first)?;
-        tx.connection.prepare_cached(UNDECLARE)?.execute([flow.seq])?;
         tx.wake_nodes(flow.priority)?;
         Ok(Ok(Rewound::Done))
     }

@@ -15,12 +15,11 @@ use crate::store::sqlite::jobs::duplicates::stored_id;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 const RUNNING: &str = sql!("
-    SELECT s.seq, s.attempts, s.cancelled, s.has_steps AND (s.is_declared IS NOT NULL OR NOT ?4), s.serial_key IS NOT NULL,
+    SELECT s.seq, s.attempts, s.cancelled, s.has_steps, s.serial_key IS NOT NULL,
         NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)
     FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = " RUNNING " AND s.token = ?2");
 const MARK: &str = "
-    UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version),
-        is_declared = iif(?4, 1, is_declared)
+    UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version)
     WHERE seq = ?1";
 const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2 RETURNING received, iif(received, result, NULL)";
 const KEEP_SIGNALS: &str = sql!("
@@ -58,7 +57,7 @@ impl Operation for SaveStep {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name, true);
+        let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name);
         let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool, bool)>::try_from(row);
         let running =
             tx.connection.prepare_cached(RUNNING)?.query_row(claim, columns).optional()?;
@@ -97,12 +96,7 @@ impl Operation for SaveStep {
         }
         let version = self.version.filter(|_| is_new);
         if !is_marked || self.renews_attempts || version.is_some() {
-            tx.connection.prepare_cached(MARK)?.execute((
-                job,
-                self.renews_attempts,
-                version,
-                true,
-            ))?;
+            tx.connection.prepare_cached(MARK)?.execute((job, self.renews_attempts, version))?;
         }
         Ok(Ok(match &self.value {
             StepValue::Wait { sources, room, .. } => poll(tx, job, self, sources, *room)?,

@@ -169,8 +169,6 @@ CREATE TABLE job_states (
     run INTEGER,
     fresh_run INTEGER,
     version INTEGER,
-    -- Whether a handler that takes a `FlowContext` has stored a step.
-    is_declared INTEGER,
     -- Whether an ancestor has been compensated, or has discarded the job in a rewind. The job can then never be
     -- retried.
     undone INTEGER

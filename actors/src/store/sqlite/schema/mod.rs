@@ -17,7 +17,7 @@ pub(crate) const APPLICATION_ID: i32 = 0x4d45_5348;
 
 /// The migrations, in order. The first takes an empty database to version 1. `PRAGMA user_version`
 /// counts the migrations that have run.
-pub(crate) const MIGRATIONS: [&[&str]; 10] = [
+pub(crate) const MIGRATIONS: [&[&str]; 11] = [
     &[VERSION_1],
     &[VERSION_2],
     &[VERSION_3],
@@ -28,6 +28,7 @@ pub(crate) const MIGRATIONS: [&[&str]; 10] = [
     &[include_str!("v8.sql")],
     &[include_str!("v9.sql")],
     &[include_str!("v10.sql")],
+    &[include_str!("v11.sql")],
 ];
 
 const VERSION_1: &str = "

@@ -27,7 +27,7 @@ DECLARE
 BEGIN
     FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
         job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
-        forgets text[], withdraws text[], flow uuid, run bigint, owner jsonb, since bigint, ran_ms bigint, declares boolean, knows_declared boolean,
+        forgets text[], withdraws text[], flow uuid, run bigint, owner jsonb, since bigint, ran_ms bigint,
         tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text,
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[], successor text
     ) LOOP
@@ -44,7 +44,7 @@ BEGIN
         ELSIF it.signal IS NULL THEN
             responses := responses || CASE WHEN it.max IS NOT NULL THEN meshwork.read_turn(me, it)::text
                 WHEN it.flow IS NULL THEN meshwork.read_steps(me, it.job, it.name, 0)::text
-                ELSE meshwork.read_flow(me, it.flow, it.run, it.since, it.knows_declared IS TRUE) END;
+                ELSE meshwork.read_flow(me, it.flow, it.run, it.since) END;
         ELSE
             -- Signals with a successor lock the jobs of other nodes, so they come last, and only the first request may wait.
             sent := meshwork.post_with_successor(me, it, responses IS NULL);
@@ -79,14 +79,13 @@ DECLARE
     me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
     settings text := set_config('lock_timeout', lock_ms::text, true) || set_config('meshwork.is_fenced', 'on', true);
     unmarked uuid[];
-    declared uuid[];
 BEGIN
     WITH steps AS MATERIALIZED (
         SELECT u.*, s.* FROM ROWS FROM (json_to_recordset(requests::json) AS (
-            job uuid, token bigint, name text, result text, sleep_ms bigint, ran_ms bigint, declares boolean
+            job uuid, token bigint, name text, result text, sleep_ms bigint, ran_ms bigint
         )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
-            SELECT s.attempts, s.cancelled, s.has_steps IS NULL OR u.declares AND s.is_declared IS NULL AS is_unmarked FROM meshwork.job_states s
+            SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
             WHERE s.id = u.job AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE
         ) s ON true
     ),
@@ -97,9 +96,9 @@ BEGIN
         ON CONFLICT DO NOTHING
     )
     SELECT array_agg(CASE WHEN attempts IS NULL THEN '"not_owner"' WHEN cancelled THEN '"last"' ELSE '"stored"' END ORDER BY ordinality),
-        array_agg(job) FILTER (WHERE is_unmarked), array_agg(job) FILTER (WHERE is_unmarked AND declares)
-    INTO responses, unmarked, declared FROM steps;
+        array_agg(job) FILTER (WHERE is_unmarked)
+    INTO responses, unmarked FROM steps;
     IF unmarked IS NOT NULL THEN
-        UPDATE meshwork.job_states s SET has_steps = true, is_declared = s.is_declared OR s.id = ANY (declared) WHERE s.id = ANY (unmarked);
+        UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);
     END IF;
 END $$;

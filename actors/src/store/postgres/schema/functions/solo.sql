@@ -14,12 +14,11 @@ CREATE OR REPLACE FUNCTION meshwork.goes_on(s meshwork.job_states, token bigint)
 $$;
 
 -- Marks a locked flow that starts a child or polls a wait, and gives it the hold on its serial key.
-CREATE OR REPLACE FUNCTION meshwork.mark_flow(job uuid, has_children boolean, is_serial boolean, declares boolean)
+CREATE OR REPLACE FUNCTION meshwork.mark_flow(job uuid, has_children boolean, is_serial boolean)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true, awaited = s.awaited OR has_children OR is_serial,
-        is_declared = s.is_declared OR declares
-    WHERE s.id = job AND (s.has_steps AND s.awaited AND (s.is_declared OR NOT declares)) IS NOT TRUE;
+    UPDATE meshwork.job_states s SET has_steps = true, awaited = s.awaited OR has_children OR is_serial
+    WHERE s.id = job AND (s.has_steps AND s.awaited) IS NOT TRUE;
     IF is_serial THEN
         INSERT INTO meshwork.holds SELECT s.id, s.tenant, s.serial_key FROM meshwork.job_states s WHERE s.id = job ON CONFLICT DO NOTHING;
     END IF;
@@ -87,20 +86,20 @@ END $$;
 
 -- Stores a new result that `post_steps` would accept.
 CREATE OR REPLACE FUNCTION meshwork.solo_step(
-    known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, work_ms bigint, declares boolean
+    known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, work_ms bigint
 ) RETURNS text LANGUAGE plpgsql {INDEX_PLANS} AS $$
 DECLARE
     now_ms bigint := meshwork.begin_solo(lock_ms);
     its_attempt integer;
     is_marked boolean;
 BEGIN
-    SELECT s.attempts, s.has_steps AND (s.is_declared OR NOT declares) INTO its_attempt, is_marked FROM meshwork.job_states s
+    SELECT s.attempts, s.has_steps INTO its_attempt, is_marked FROM meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token) AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = flow AND o.name = step)
         AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch)) FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         RETURN NULL;
     ELSIF is_marked IS NULL THEN
-        UPDATE meshwork.job_states s SET has_steps = true, is_declared = s.is_declared OR declares WHERE s.id = flow;
+        UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = flow;
     END IF;
     -- If a concurrent call has stored the step, this violates the primary key, and the node tries again.
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, ran_ms) VALUES (flow, flow_token, now_ms, its_attempt, step, value, work_ms);
@@ -109,7 +108,7 @@ END $$;
 
 -- Polls a wait.
 CREATE OR REPLACE FUNCTION meshwork.solo_wait(
-    known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, sources text, timeout_ms bigint, room bigint, declares boolean
+    known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, sources text, timeout_ms bigint, room bigint
 ) RETURNS text LANGUAGE plpgsql {INDEX_PLANS} AS $$
 DECLARE
     now_ms bigint := meshwork.begin_solo(lock_ms);
@@ -118,7 +117,7 @@ DECLARE
     is_serial boolean;
     known meshwork.steps;
 BEGIN
-    SELECT s.attempts, s.has_steps AND (s.is_declared OR NOT declares), s.serial_key IS NOT NULL
+    SELECT s.attempts, s.has_steps, s.serial_key IS NOT NULL
     INTO its_attempt, is_marked, is_serial FROM meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token)
         AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch)) FOR NO KEY UPDATE;
@@ -126,7 +125,7 @@ BEGIN
     IF its_attempt IS NULL OR known.result IS NOT NULL THEN
         RETURN NULL;
     ELSIF is_marked IS NULL OR is_serial THEN
-        PERFORM meshwork.mark_flow(flow, false, is_serial, declares);
+        PERFORM meshwork.mark_flow(flow, false, is_serial);
     END IF;
     RETURN meshwork.poll_wait(now_ms, flow, flow_token, step, sources, timeout_ms, room, known, its_attempt)::text;
 END $$;
@@ -134,7 +133,7 @@ END $$;
 -- Stores a new step with one child that `insert_claimed` accepts. If a concurrent call has stored the step, the child exists.
 CREATE OR REPLACE FUNCTION meshwork.solo_child(
     epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, node text, generation bigint,
-    new_stamp bigint, new_id uuid, new_job text, arguments text, starts boolean, attaches boolean, declares boolean
+    new_stamp bigint, new_id uuid, new_job text, arguments text, starts boolean, attaches boolean
 ) RETURNS text LANGUAGE plpgsql {INDEX_PLANS} AS $$
 DECLARE
     is_locked boolean := meshwork.begin_solo(lock_ms) IS NOT NULL AND meshwork.lock_lease(node, false);
@@ -143,32 +142,19 @@ DECLARE
     is_marked boolean;
     is_serial boolean;
 BEGIN
-    SELECT s.attempts, s.has_steps AND s.awaited AND (s.is_declared OR NOT declares), s.serial_key IS NOT NULL
+    SELECT s.attempts, s.has_steps AND s.awaited, s.serial_key IS NOT NULL
     INTO its_attempt, is_marked, is_serial FROM meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token) AND s.undoes IS NULL
         AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = flow AND o.name = step) FOR NO KEY UPDATE;
     IF (CASE WHEN FOUND THEN meshwork.insert_claimed(me, new_stamp, new_job::json, arguments, starts, true) END) IS NULL THEN
         RETURN NULL;
     ELSIF is_marked IS NOT TRUE OR is_serial THEN
-        PERFORM meshwork.mark_flow(flow, true, is_serial, declares);
+        PERFORM meshwork.mark_flow(flow, true, is_serial);
     END IF;
     INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached) VALUES (flow, me.unix_ms, {CHILD_PREFIX} || step, new_id, new_id, attaches);
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result) VALUES (flow, flow_token, me.unix_ms, its_attempt, step, value);
     RETURN meshwork.claimed_child(starts, me.token_floor);
 END $$;
-
--- The signatures that nodes of schema version 4 call.
-CREATE OR REPLACE FUNCTION meshwork.solo_step(known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, work_ms bigint)
-RETURNS text LANGUAGE sql AS $$ SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7, false) $$;
-
-CREATE OR REPLACE FUNCTION meshwork.solo_wait(
-    known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, sources text, timeout_ms bigint, room bigint
-) RETURNS text LANGUAGE sql AS $$ SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8, false) $$;
-
-CREATE OR REPLACE FUNCTION meshwork.solo_child(
-    epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, node text, generation bigint,
-    new_stamp bigint, new_id uuid, new_job text, arguments text, starts boolean, attaches boolean
-) RETURNS text LANGUAGE sql AS $$ SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, false) $$;
 
 -- Sends a signal to a job that is named by its id.
 CREATE OR REPLACE FUNCTION meshwork.solo_signal(known_epoch bigint, lock_ms integer, job uuid, name text, signal_id text, payload text)

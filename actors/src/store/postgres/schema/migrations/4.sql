@@ -1,4 +1,4 @@
--- The changes of schema version 4. Nodes of version 3 keep running, so this migration only adds.
+-- The changes of schema version 4.
 
 -- The serial keys that flows keep beyond their end, until their compensations have finished. The rows of this table and
 -- the next two are not deleted with their jobs.

@@ -38,7 +38,12 @@ BEGIN
     PERFORM pg_stat_clear_snapshot();
     RAISE lock_not_available USING MESSAGE = format(
         '%s is in use by %s; repeat the migration when that has ended', it, coalesce((
-            SELECT string_agg(DISTINCT {SESSION_OF_LOCK}, ', ')
+            SELECT string_agg(DISTINCT CASE WHEN l.pid IS NULL THEN 'a prepared transaction' ELSE 'process ' || l.pid || coalesce((
+                SELECT ' (' || nullif(concat_ws(', ',
+                    'role ' || a.usename, nullif(a.application_name, ''), nullif(a.backend_type, 'client backend'), a.state,
+                    'for ' || round(date_part('epoch', clock_timestamp() - a.xact_start)) || ' s'
+                ), '') || ')' FROM pg_stat_activity a WHERE a.pid = l.pid
+            ), '') END, ', ')
             FROM meshwork.migration_holders(it) l WHERE l.mode <> ALL (harmless_modes)
         ), 'a series of short transactions')
     );

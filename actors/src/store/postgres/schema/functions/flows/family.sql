@@ -203,7 +203,7 @@ BEGIN
             RETURN;
         END IF;
     ELSIF it.due_by & {BEHIND} = 0 THEN
-        PERFORM meshwork.wake(member, it.token, NULL) WHERE it.state = {SCHEDULED} AND it.has_steps OR it.state = {FAILED} AND it.is_declared;
+        PERFORM meshwork.wake(member, it.token, NULL) WHERE it.state IN ({SCHEDULED}, {FAILED}) AND it.has_steps;
         RETURN;
     END IF;
     IF is_partial IS NOT TRUE THEN

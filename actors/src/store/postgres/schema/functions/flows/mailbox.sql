@@ -172,7 +172,7 @@ CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text, caller 
 DECLARE
     it record;
 BEGIN
-    SELECT s.state, s.token, s.owner, s.is_declared, s.has_quiet_waits, s.has_steps AND s.awaited AS is_marked,
+    SELECT s.state, s.token, s.owner, s.has_quiet_waits, s.has_steps AND s.awaited AS is_marked,
         (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner AND s.state = {CLAIMED} AND s.started IS NOT NULL) AS node
     INTO it FROM meshwork.job_states s WHERE s.id = of_job FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
@@ -195,7 +195,7 @@ BEGIN
         WHERE w.awaits IS NOT NULL AND meshwork.wait_key(w) COLLATE "C" = ANY (ARRAY[of_job::text, of_job::text || of_source])
             AND w.is_quiet AND of_source = ANY (string_to_array(w.awaits, chr(10)));
     END IF;
-    IF it.state = {SCHEDULED} OR it.state = {FAILED} AND it.is_declared THEN
+    IF it.state IN ({SCHEDULED}, {FAILED}) THEN
         PERFORM meshwork.wake(of_job, it.token, of_source);
     END IF;
     RETURN CASE WHEN it.node IS NULL THEN false WHEN it.owner = caller THEN true

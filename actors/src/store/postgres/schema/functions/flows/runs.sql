@@ -2,20 +2,16 @@
 
 -- Returns the fields of `FlowChanges` as an array. A token below the floor is from an earlier epoch, whose last steps may
 -- have been lost.
---
--- A node of schema version 4 does not know declared flows. It gets no last element, and a version that no handler has, so
--- that it leaves such a flow to other nodes.
-CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid, known_run bigint, since bigint, knows_declared boolean)
+CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid, known_run bigint, since bigint)
 RETURNS text LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN coalesce((
         SELECT '[' || concat_ws(
-            ',', coalesce(s.run, 1), coalesce(s.fresh_run, 1),
-            CASE WHEN s.is_declared AND NOT knows_declared THEN 4294967295 ELSE coalesce(s.version, 0) END,
+            ',', coalesce(s.run, 1), coalesce(s.fresh_run, 1), coalesce(s.version, 0),
             (s.awaited AND meshwork.has_compensations(flow, true))::text, (s.cancelled AND s.state = {CLAIMED})::text,
             meshwork.read_steps(me, flow, NULL, k.token), (k.token > 0)::text, me.steady_ms,
             to_json(ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet)),
-            (s.has_output IS TRUE)::text, CASE WHEN knows_declared THEN (s.is_declared IS TRUE)::text END
+            (s.has_output IS TRUE)::text
         ) || ']' FROM meshwork.job_states s,
             LATERAL (SELECT CASE WHEN coalesce(s.run, 1) = known_run AND since >= me.token_floor THEN since ELSE 0 END AS token) k
         WHERE s.id = flow
@@ -160,9 +156,7 @@ BEGIN
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = {DISCARDED_SOURCE}, payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 
-    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1,
-        is_declared = CASE WHEN EXISTS (SELECT FROM meshwork.steps w WHERE w.job = flow) THEN s.is_declared END
-    WHERE s.id = flow;
+    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1 WHERE s.id = flow;
     PERFORM meshwork.reschedule(flow, 1) WHERE NOT is_revived;
     followed := followed || flow;
 END $$;

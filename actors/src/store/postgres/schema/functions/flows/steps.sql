@@ -6,9 +6,7 @@ CREATE OR REPLACE FUNCTION meshwork.fence_step() RETURNS trigger LANGUAGE plpgsq
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true,
-        is_declared = s.is_declared OR current_setting('meshwork.declared_flow', true) = NEW.job::text
-        WHERE s.id = NEW.job AND {RUNS_WITH(NEW.token)};
+    UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = NEW.job AND {RUNS_WITH(NEW.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', NEW.name USING ERRCODE = 'MW001';
     END IF;
@@ -42,7 +40,7 @@ BEGIN
     ));
 END $$;
 
--- Stores a step in the caller's transaction. `step` is a JSON object with `job`, `token`, `name`, `declares` and `result`,
+-- Stores a step in the caller's transaction. `step` is a JSON object with `job`, `token`, `name` and `result`,
 -- which is a string that holds JSON. Every failure is an error, so that the caller's other writes cannot commit.
 CREATE OR REPLACE FUNCTION meshwork.record_step(step text) RETURNS void LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
@@ -50,17 +48,12 @@ AS $$
 DECLARE
     it record;
     attempt_number integer;
-    setting text;
 BEGIN
-    SELECT * INTO it FROM json_to_record(step::json) u(job uuid, token bigint, name text, result text, declares boolean);
+    SELECT * INTO it FROM json_to_record(step::json) u(job uuid, token bigint, name text, result text);
     SELECT s.attempts INTO attempt_number FROM meshwork.job_states s
         WHERE s.id = it.job AND {RUNS_WITH(it.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', it.name USING ERRCODE = 'MW001';
-    END IF;
-    IF it.declares THEN
-        -- `fence_step` marks the flow, because its row must not be locked before the commit.
-        setting := set_config('meshwork.declared_flow', it.job::text, true);
     END IF;
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, ran_ms)
         SELECT it.job, it.token, meshwork.unix_ms(), attempt_number, it.name, it.result,
@@ -94,7 +87,7 @@ DECLARE
     known meshwork.steps;
     tied record;
 BEGIN
-    SELECT s.attempts, s.cancelled, s.has_steps, s.is_declared, s.awaited, s.undoes, s.version, s.tenant,
+    SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.version, s.tenant,
         CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
     INTO flow FROM meshwork.job_states s
     WHERE s.id = it.job AND {RUNS_WITH(it.token)} FOR NO KEY UPDATE;
@@ -105,13 +98,13 @@ BEGIN
         RETURN;
     END IF;
     IF flow.has_steps IS NULL OR it.renews_attempts OR NOT flow.awaited AND coalesce(it.tie, flow.held_key) IS NOT NULL
-        OR it.version <> coalesce(flow.version, 0) OR it.declares AND flow.is_declared IS NULL
+        OR it.version <> coalesce(flow.version, 0)
     THEN
         it.version := CASE WHEN known.seq IS NULL THEN it.version END;
         UPDATE meshwork.job_states s SET
             has_steps = true, awaited = s.awaited OR coalesce(it.tie, flow.held_key) IS NOT NULL,
             attempts = CASE WHEN it.renews_attempts THEN 1 ELSE s.attempts END,
-            version = nullif(coalesce(it.version, s.version), 0), is_declared = s.is_declared OR it.declares
+            version = nullif(coalesce(it.version, s.version), 0)
         WHERE s.id = it.job;
     END IF;
     IF flow.held_key IS NOT NULL THEN

@@ -50,18 +50,18 @@ END $$;
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
 -- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.
 --
--- `exchange` cannot gain parameters while released nodes call it. So the delays may be followed by the `ahead_ms` and then
--- the `ran_ms` of each attempt. `logs` is an object with positions as its keys.
+-- `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
-    are_interrupted boolean[], texts text[], logs jsonb, OUT done bigint[], OUT followed uuid[], OUT is_awaited boolean
+    aheads_ms bigint[], runs_ms bigint[], are_interrupted boolean[], texts text[], logs jsonb,
+    OUT done bigint[], OUT followed uuid[], OUT is_awaited boolean
 ) LANGUAGE plpgsql AS $$
 BEGIN
     IF states && '{{FAILED}, {DEAD}}' THEN
         -- First, because a failed job has no owner.
         INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, log, started_ms, ran_ms)
         SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text, logs ->> u.ordinality::text,
-            s.started_ms + coalesce(delays_ms[cardinality(ids) + u.ordinality], 0), delays_ms[2 * cardinality(ids) + u.ordinality]
+            s.started_ms + coalesce(aheads_ms[u.ordinality], 0), runs_ms[u.ordinality]
         FROM (
             SELECT DISTINCT ON (id, token) * FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
             ORDER BY id, token, ordinality
@@ -76,7 +76,7 @@ BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET {END_ATTEMPT(
             e.state, e.is_retried, are_interrupted[u.nth], u.text,
-            delays_ms[u.nth], delays_ms[cardinality(ids) + u.nth], delays_ms[2 * cardinality(ids) + u.nth]
+            delays_ms[u.nth], aheads_ms[u.nth], runs_ms[u.nth]
         )}
         FROM unnest(texts) WITH ORDINALITY u(text, nth),
             LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e

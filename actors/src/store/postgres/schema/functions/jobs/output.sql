@@ -43,14 +43,6 @@ BEGIN
     RETURN coalesce(answers, '{}');
 END $$;
 
--- The entry point for nodes of schema version 4.
-CREATE OR REPLACE FUNCTION meshwork.append_output(
-    ids uuid[], tokens bigint[], offsets bigint[], sizes bigint[], outlines boolean[], bodies text[], kept_bytes bigint
-) RETURNS boolean[] LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN meshwork.append_chunks(ids, tokens, offsets, sizes, outlines, bodies, ARRAY(SELECT unnest(sizes) - kept_bytes));
-END $$;
-
 -- Returns the revisions of jobs, unless `writes` equals `since`.
 --
 -- `writes` grows with every transaction of the server that has written and ended, except for lease renewals: each of

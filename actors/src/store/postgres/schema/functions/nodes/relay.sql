@@ -70,12 +70,3 @@ BEGIN
         ) p WHERE (p.sender = of_sender) IS NOT FALSE
     );
 END $$;
-
--- The entry point for nodes of schema version 4.
-CREATE OR REPLACE FUNCTION meshwork.swap_parcels(
-    me text, first_nth bigint, targets text[], outgoing bytea[], OUT senders text[], OUT receivers text[], OUT payloads bytea[]
-) LANGUAGE plpgsql AS $$
-BEGIN
-    SELECT s.senders, s.receivers, s.payloads INTO senders, receivers, payloads
-    FROM meshwork.swap_parcels_since(me, first_nth, targets, outgoing, NULL, NULL, NULL) s;
-END $$;

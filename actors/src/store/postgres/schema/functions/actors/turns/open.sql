@@ -223,8 +223,7 @@ BEGIN
 END $$;
 
 -- Notifies the hosts of a few due messages that a process without a lease inserts. Returns false if the jobs still have
--- to be announced. Every role can listen, so the text does not name the actor. A node of schema version 4 reads it as the
--- address of an unknown actor, and then looks for due jobs.
+-- to be announced. Every role can listen, so the text does not name the actor.
 CREATE OR REPLACE FUNCTION meshwork.notify_hosts(new_jobs json) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     jobs integer := json_array_length(new_jobs);
