@@ -41,7 +41,7 @@ async fn interrupted_undoable_step_is_recorded_as_failed() {
     .await;
     assert_eq!(
         result(&test, &ticket).await,
-        "the step `charge` timed out after 20ms (attempt 1 of 1); the step `charge` began but has no compensation, so check its effect"
+        "the step `charge` timed out after 20ms; the step `charge` began but has no compensation, so check its effect"
     );
     let steps = test.mesh().steps(ticket.id()).await.unwrap();
     let steps: Vec<_> = steps.iter().map(|it| (&*it.name, it.error.is_some())).collect();

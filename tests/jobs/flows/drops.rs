@@ -196,7 +196,7 @@ async fn flow_drops_a_branch_that_waits_too_long_outside_a_step() {
     let expected = [
         ("shutdown", 0, ""),
         ("timer", 30, "; a branch that awaited something outside a step was dropped"),
-        ("wide", 0, "; anything that its join awaited outside a step was dropped"),
+        ("wide", 0, ""),
     ];
     for (how, seconds, remark) in expected {
         let (began, cx) = (tokio::time::Instant::now(), testing::context().build());

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::time::Duration;
 
-use meshwork::Batch;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 
@@ -170,21 +169,11 @@ async fn mistaken(mistake: &str, cx: FlowContext, log: Log) -> Returned {
         step(&cx, "wallet").await?;
     }
     cx.sleep("nap", HOUR).await?;
-    let twin = || Enqueue::new(&Flow).tenant("acme").unique("k");
     match mistake {
         "becomes `None`" => _ = cx.step("lossy", async |_| Ok([Some(())])).await,
         "bytes for steps" => _ = cx.step("large", async |_| Ok("x".repeat(5 << 20))).await,
         "used twice" => _ = step(&cx, "card").await.map_err(JobError::permanent)?,
         "serial key" => _ = cx.start_child("a", note("a").serial("s")).await,
-        "continue_with" => {
-            _ = cx.step("again", async move |step| Ok(step.job().enqueue(twin()).await?.id())).await
-        }
-        "as a duplicate" => {
-            let enqueue = async move |step: StepContext| {
-                Ok(step.job().enqueue_batch(Batch::new().with(twin())).await.map(drop)?)
-            };
-            _ = cx.step("again", enqueue).await;
-        }
         "another job type" => _ = cx.continue_with(&Note(String::new())).await?,
         "the job's result" => return Ok("x".repeat(5 << 20)),
         _ => {}
@@ -202,8 +191,6 @@ async fn programming_error_halts_a_flow_until_a_manual_retry_or_cancellation() {
         "bytes for steps",
         "used twice",
         "serial key",
-        "continue_with",
-        "as a duplicate",
         "another job type",
         "the job's result",
     ];

@@ -46,8 +46,9 @@ async fn retry_replaces_only_the_output_of_the_failed_step() {
             all[usize::from(from)..].join(" ")
         );
     }
+    // A step's tries all belong to one attempt of the job.
     let second = client.output::<usize, _>(&ticket, 4).next().await;
-    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if it.attempt == 2));
+    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if (it.value, it.attempt) == (2, 1)));
     let mistyped: Vec<_> = client.output::<bool, _>(&ticket, 5).collect().await;
     assert!(matches!(
         mistyped[..],

@@ -39,7 +39,7 @@ async fn flow_can_be_rewound_to_a_step_whose_error_was_caught() {
 }
 
 #[test_macros::actix]
-async fn rewind_to_an_interrupted_step_does_not_rerun_an_earlier_failed_step() {
+async fn step_that_has_panicked_is_retried_not_rewound_and_earlier_failures_stand() {
     let (test, ticket, log) = start_keyed(async |cx: FlowContext, _| {
         flaky(&cx, "card", 1).await.unwrap_err();
         let wallet = async |step: StepContext| {
@@ -50,7 +50,9 @@ async fn rewind_to_an_interrupted_step_does_not_rerun_an_earlier_failed_step() {
     })
     .await;
     assert_eq!(test.drain().await.halted.len(), 1);
-    test.mesh().rewind(&ticket, "fallback").await.unwrap();
+    let rewound = test.mesh().rewind(&ticket, "fallback").await;
+    assert!(matches!(rewound, Err(RewindError::NoSuchStep { .. })), "{rewound:?}");
+    assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
     assert_eq!(result(&test, &ticket).await, "paid");
     assert_eq!(log.take(), ["card", "wallet", "wallet"]);
 }

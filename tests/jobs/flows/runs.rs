@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use meshwork::Batch;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork_test_support::wait::eventually;
@@ -143,4 +144,19 @@ async fn drain_stops_a_flow_between_steps_even_if_a_continuation_is_pending() {
     assert_eq!(effects.take(), ["first"]);
     assert_eq!(start().await.outcome(&ticket).await, Ok(Outcome::Succeeded("done".into())));
     assert_eq!(effects.take(), ["second"]);
+}
+
+#[test_macros::actix]
+async fn flow_cannot_enqueue_a_job_with_its_own_unique_key() {
+    let (test, ticket, _) = start_keyed(async |cx: FlowContext, _| {
+        cx.step("again", async |step| {
+            let single = step.job().enqueue(keyed()).await.err();
+            let batch = step.job().enqueue_batch(Batch::new().with(keyed())).await.err();
+            assert_eq!([single, batch], [const { Some(EnqueueError::OwnUniqueKey) }; 2]);
+            Ok("refused".into())
+        })
+        .await
+    })
+    .await;
+    assert_eq!(result(&test, &ticket).await, "refused");
 }

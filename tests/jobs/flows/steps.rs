@@ -81,7 +81,7 @@ async fn finished_steps_and_sleeps_are_not_repeated() {
     let steps: Vec<_> =
         steps.iter().map(|it| (&*it.name, it.attempt, it.result.as_deref(), it.wakes_in)).collect();
     let slept = ("wait", 1, None, Some(Duration::ZERO));
-    assert_eq!(steps, [("charge", 1, Some("1"), None), slept, ("ship", 2, Some("3"), None)]);
+    assert_eq!(steps, [("charge", 1, Some("1"), None), slept, ("ship", 1, Some("3"), None)]);
 }
 
 #[test_macros::actix]
@@ -215,10 +215,11 @@ async fn select_has_same_winner_on_replay() {
             tokio::time::sleep(length).await;
             Ok((1, 1))
         });
-        tokio::select! {
-            result = timeout => result,
-            result = work.no_timeout() => result,
-        }
+        let winner = tokio::select! {
+            result = timeout => result?,
+            result = work.no_timeout() => result?,
+        };
+        cx.step("next", async |_| Ok(())).await.map(|()| winner)
     }
     for (length, winner) in [(HOUR / 2, (1, 1)), (2 * HOUR, (0, 0))] {
         let cx = testing::context().build();
@@ -272,8 +273,11 @@ async fn concurrent_steps_are_stored_and_resumed() {
     log.fail("end", JobError::retry_after(Duration::ZERO, "again"));
     let mesh = node("a", &log).job(spread).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
-    assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(vec![1, 2, 3])));
-    assert_eq!(log.runs(), ["a", "b", "c", "end", "end"]);
+    // Each step returns its position in the log.
+    let positions = mesh.outcome(&ticket).await.unwrap().into_result().unwrap();
+    let runs = log.runs();
+    assert_eq!(Vec::from_iter(positions.iter().map(|it| runs[it - 1])), ["a", "b", "c"]);
+    assert_eq!(runs[3..], ["end", "end"]);
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 

@@ -46,6 +46,8 @@ pub struct State {
     pub signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
     /// The flows to rewind to the step [`QUOTE`].
     pub rewinds: BTreeSet<JobId>,
+    /// The number of times that the operator has retried each job.
+    retries: BTreeMap<JobId, usize>,
     pub mesh: Option<Mesh>,
     /// The client that prunes the store, if there is one.
     pub pruner: Option<Client>,
@@ -163,9 +165,16 @@ impl World {
         };
         let mut rows = mesh.lookup(jobs).await.unwrap();
         rows.retain(|row| !format!("{:?}", row.recorded).contains(BUSINESS_FAILURE));
-        mesh.retry_all(rows.iter().map(|row| row.id).collect()).await.unwrap();
+        let retried = mesh.retry_all(rows.iter().map(|row| row.id).collect()).await.unwrap();
+        for row in rows.iter().filter(|row| retried.contains(&row.id)) {
+            let retries = *self.lock().retries.entry(row.id).and_modify(|it| *it += 1).or_insert(1);
+            assert!(retries <= RETRIES_MAX, "retries do not get this job any further: {row:?}");
+        }
     }
 }
+
+/// The number of retries after which a job counts as stuck. It far exceeds the faults of a family.
+const RETRIES_MAX: usize = 100;
 
 /// The error of a program that is meant to fail.
 pub const BUSINESS_FAILURE: &str = "the customer has withdrawn";
