@@ -45,7 +45,8 @@ async fn interrupted_undoable_step_is_recorded_as_failed() {
     );
     let steps = test.mesh().steps(ticket.id()).await.unwrap();
     let steps: Vec<_> = steps.iter().map(|it| (&*it.name, it.error.is_some())).collect();
-    assert_eq!(steps, [("charge", true)]);
+    // One entry is the failure, and the other shows that the step has no compensation.
+    assert_eq!(steps, [("charge", true); 2]);
 }
 
 /// Lets the test block a job in its last step.

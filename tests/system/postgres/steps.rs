@@ -143,8 +143,8 @@ async fn pay(Pay(url): Pay, cx: FlowContext) -> Result<[u32; 3], JobError> {
     Ok([left, right, own.await?])
 }
 
-/// Runs one job in a schema with a custom name. Returns its outcome, or its error if it has
-/// halted, and its effects.
+/// Runs one job in a schema with a custom name. Returns its outcome and its effects. If a step
+/// was not committed, the flow halts, and its error replaces the outcome.
 async fn run(node: MeshBuilder) -> (Result<Outcome<[u32; 3]>, String>, String) {
     let database = database(&SERVER);
     SERVER.ask(&database, EFFECTS);
@@ -155,7 +155,7 @@ async fn run(node: MeshBuilder) -> (Result<Outcome<[u32; 3]>, String>, String) {
     let mut halt = None;
     eventually("the flow finishes or halts", async || {
         let job = mesh.job_details(ticket.id()).await.unwrap().unwrap().summary;
-        halt = job.error.filter(|it| job.state == JobState::Failed && !it.contains("(attempt "));
+        halt = job.error.filter(|it| job.state == JobState::Failed && it.contains("not committed"));
         halt.is_some() || job.state.is_final()
     })
     .await;
