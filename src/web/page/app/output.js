@@ -38,7 +38,7 @@ function apply(log, name, json) {
  * @param {(next: number) => void} changed
  */
 async function read(id, log, signal, changed) {
-  const { body } = await request(`v1/jobs/${encodeURIComponent(id)}/events?from=${log.next}`, { signal });
+  const { body } = await request(`jobs/${encodeURIComponent(id)}/events?from=${log.next}`, { signal });
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = "", isOver = false; ;) {
     const part = await reader?.read();

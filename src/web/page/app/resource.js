@@ -54,7 +54,7 @@ export function useResource(path, everyMs = REFRESH_MS, parse = JSON.parse) {
     let isCurrent = true;
     const stop = poll(async () => {
       try {
-        const response = await request(`v1/${path}`, everyMs === Infinity ? {} : { timeoutMs: TIMEOUT_MS });
+        const response = await request(path, everyMs === Infinity ? {} : { timeoutMs: TIMEOUT_MS });
         const data = parse(await response.text());
         if (isCurrent) setState({ path, data });
         return everyMs;
