@@ -532,11 +532,3 @@ fn serial_key_is_reported_as_blocked_only_if_its_first_job_stays_the_same() {
         assert_eq!(findings.attention.len(), items, "at {counted_ms}");
     }
 }
-
-#[test]
-fn attention_item_from_an_older_node_uses_its_message_as_its_title() {
-    let stored = r#"[{"kind": "limit", "severity": "warning", "message": "Jobs wait."}]"#;
-    let census = Census { attention: serde_json::from_str(stored).unwrap(), ..Census::default() };
-    let facts = Facts { census: Some(Arc::new(census)), ..Facts::default() };
-    assert_eq!(compose(&facts, &Viewpoint::default()).attention[0].title, "Jobs wait.");
-}

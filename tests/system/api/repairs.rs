@@ -68,7 +68,7 @@ async fn check(dir: &ShellDir, db: &str) {
     cli(0, "jobs --halted", "halted  digest");
     cli(0, "jobs --halted --json", r#""due_in_ms":null"#);
     cli(0, "jobs --halted --flow-version 13", "no jobs");
-    cli(0, &format!("jobs {}", id(2)), "state      halted");
+    cli(0, &format!("jobs {}", id(2)), "status     halted");
     cli(0, &format!("jobs {}", id(2)), "run        1\n  version    2\n  arguments");
 
     // Invalid flag combinations are rejected, not ignored.

@@ -138,7 +138,7 @@ pub fn manage_jobs(db: &[&str]) {
         shown,
         [
             ID,
-            "  state      queued",
+            "  status     due",
             "  handler    resize",
             "  tenant     acme",
             "  attempts   0 of 2",
