@@ -29,8 +29,8 @@ use crate::handlers::store::StepStore;
 ///    the job's options. A flow that keeps finishing steps never times out.
 /// 2. **The handler sees only final results, and they never change.** That includes failures, and the
 ///    order of results. Any error that the handler returns ends the flow. An operator's
-///    [retry](crate::Mesh::retry) reopens a failed step if no step began after its failure. Otherwise
-///    it takes a [rewind](crate::Mesh::rewind).
+///    [retry](crate::MeshHandle::retry) reopens a failed step if no step began after its failure. Otherwise
+///    it takes a [rewind](crate::MeshHandle::rewind).
 /// 3. **The handler cannot cut a try short.** If `try_join!` or `select!` drops a step because
 ///    another result has arrived, the step finishes its current try and is stored before the flow goes
 ///    on. A dropped wait loses no signal. Any other drop, as by `tokio::time::timeout`, is a mistake.

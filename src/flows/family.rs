@@ -134,7 +134,7 @@ impl FlowContext {
     /// Runs a [step](Self::step), and stores a [compensation](Self::compensate) together with its result.
     ///
     /// Use this if the compensation needs the result. A try that times out or is interrupted has no
-    /// result to undo. Unless a later try succeeds, the flow's [steps](crate::Mesh::steps) then show
+    /// result to undo. Unless a later try succeeds, the flow's [steps](crate::MeshHandle::steps) then show
     /// that the step began. Recording that costs one more commit. A try that a crash has interrupted
     /// runs again even if the handler has dropped the step.
     ///

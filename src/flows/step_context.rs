@@ -64,7 +64,7 @@ impl StepContext {
         )
     }
 
-    /// Appends an item to the job's [output](crate::Mesh::output). The next try replaces the items of
+    /// Appends an item to the job's [output](crate::MeshHandle::output). The next try replaces the items of
     /// this one.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use crate::handlers::step_scope::refusal;
 use meshwork_protocol::flow::Journal;
 
 impl JobContext {
-    /// Appends an item to the job's output, which [`Mesh::output`](crate::Mesh::output) streams on any node.
+    /// Appends an item to the job's output, which [`Mesh::output`](crate::MeshHandle::output) streams on any node.
     ///
     /// The node stores items in batches, so this waits only if 256 KiB are unstored. All items are
     /// stored before the job's outcome. If the job runs again, readers get a

@@ -6,7 +6,7 @@ use super::error::JobError;
 impl JobContext {
     /// Returns the number of a flow's run, starting at 1. Any other job has only one run.
     ///
-    /// It grows when the flow [continues](crate::flows::FlowContext::continue_with) or is [rewound](crate::Mesh::rewind).
+    /// It grows when the flow [continues](crate::flows::FlowContext::continue_with) or is [rewound](crate::MeshHandle::rewind).
     /// Retries and suspensions do not change it.
     pub fn run(&self) -> u32 {
         self.0.steps.get().map_or(1, |flow| flow.journal.run)
@@ -20,7 +20,7 @@ impl JobContext {
     /// in each monthly run: without it, the payment provider would ignore every charge but the
     /// first.
     ///
-    /// A [rewind](crate::Mesh::rewind) does not change the idempotency keys, so that no charge is
+    /// A [rewind](crate::MeshHandle::rewind) does not change the idempotency keys, so that no charge is
     /// repeated. To get a new key after a rewind, add [`run`](Self::run) to `name`.
     ///
     /// # Examples

@@ -18,6 +18,7 @@ mod fixtures;
 mod flows;
 mod groups;
 mod handlers;
+mod handles;
 mod limits;
 mod live;
 mod node;
