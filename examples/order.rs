@@ -56,11 +56,11 @@ impl Job for Refund {
 
 async fn order(Order(order): Order, cx: FlowContext) -> Result<(), JobError> {
     let charge = async move |step: StepContext| provider("charged", order, step.job()).await;
-    let refund = move |(): &()| Enqueue::new(&Refund(order));
+    let refund = move |(): &()| Refund(order);
     cx.step_with_undo("charge", charge, refund).await?;
     let paid = cx.receive::<Paid>("webhook", Duration::from_secs(4)).await?;
     paid.ok_or_else(|| JobError::permanent("the payment was not confirmed"))?;
-    let parcels = [1, 2, order].map(|kg| Enqueue::new(&Parcel { order, kg }));
+    let parcels = [1, 2, order].map(|kg| Parcel { order, kg });
     let parcels = cx.start_children("book", parcels).await?;
     for outcome in cx.outcomes("booked", &parcels).await? {
         outcome.into_result().map_err(JobError::permanent)?;

@@ -41,7 +41,7 @@ pub async fn fulfil(job: Fulfil, pool: Data<PgPool>, cx: FlowContext) -> Result<
     let Fulfil { order, concert } = job;
     cx.step("charge", async move |_| Ok(charge(&pool, order).await?)).await?;
     let seat = cx.call("book", Concert::message(&concert, &Book)).await?;
-    cx.start_detached("confirm", Enqueue::new(&Confirm { order, seat })).await?;
+    cx.start_detached("confirm", Confirm { order, seat }).await?;
     Ok(())
 }
 
