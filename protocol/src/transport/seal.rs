@@ -13,8 +13,7 @@
 //! The associated data is the header followed by the receiver's name, which is not sent. Only the
 //! intended node therefore accepts the datagram.
 
-use chacha20::{R20, hchacha};
-use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
 
 use crate::bounds::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::id::{Generation, KeyId, NodeId};
@@ -59,9 +58,9 @@ pub fn seal(
     let (text, tag) = bytes[DATAGRAM_HEADER_BYTES + NONCE_BYTES..]
         .split_last_chunk_mut::<TAG_BYTES>()
         .expect("room for the tag was made");
-    let (cipher, nonce) = cipher(key, nonce, &header);
-    let sealed = cipher.seal_in_place_separate_tag(nonce, associated(&header, &to.node), text);
-    tag.copy_from_slice(sealed.expect("a datagram is far below the cipher's limit").as_ref());
+    let (nonce, associated) = (full_nonce(nonce, &header), associated(&header, &to.node));
+    let sealed = cipher(key).encrypt_inout_detached(&nonce, &associated, text.into());
+    tag.copy_from_slice(&sealed.expect("a datagram is far below the cipher's limit"));
     bytes
 }
 
@@ -83,15 +82,14 @@ pub fn open<'a>(
     let (header, rest) = bytes.split_at_mut(DATAGRAM_HEADER_BYTES);
     let opened = || {
         let (nonce, rest) = { rest }.split_first_chunk_mut()?;
-        let (key, opened) = keys.find_map(|key| {
-            let (cipher, nonce) = cipher(key, nonce, header);
-            // Work on a copy, because a failed attempt wipes its input.
-            let mut copy = rest.to_vec();
-            cipher.open_in_place(nonce, associated(header, me), &mut copy).ok()?;
-            Some((key, copy))
+        let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>()?;
+        let (nonce, associated) = (full_nonce(nonce, header), associated(header, me));
+        // The cipher checks the tag before it decrypts, so a wrong key leaves the text unchanged.
+        let key = keys.find(|key| {
+            cipher(key)
+                .decrypt_inout_detached(&nonce, &associated, text.into(), (&*tag).into())
+                .is_ok()
         })?;
-        rest.copy_from_slice(&opened);
-        let (text, _) = rest.split_last_chunk::<TAG_BYTES>()?;
         let (sequence, rest) = text.split_first_chunk()?;
         let (generation, message) = rest.split_first_chunk()?;
         let for_generation = Generation(from_number(generation));
@@ -105,22 +103,16 @@ pub fn open<'a>(
     opened().ok_or(DatagramError::Unauthentic)
 }
 
-/// Constructs XChaCha20-Poly1305 as in section 2 of the draft: the first 16 bytes of the nonce
-/// derive a subkey, and the rest is the ChaCha20-Poly1305 nonce.
-///
-/// `ring` lacks XChaCha20-Poly1305, which the `chacha20poly1305` crate provides. But `ring`'s
-/// ChaCha20-Poly1305 is over three times as fast. A test checks that this construction agrees with
-/// that crate.
-fn cipher(key: &Key, random: &Nonce, header: &[u8]) -> (LessSafeKey, aead::Nonce) {
-    let subkey = hchacha::<R20>(key.of_datagrams().into(), random.into());
-    let subkey = UnboundKey::new(&CHACHA20_POLY1305, &subkey).expect("both keys have 32 bytes");
-    let mut nonce = [0; aead::NONCE_LEN];
-    nonce[aead::NONCE_LEN - DATAGRAM_HEADER_BYTES..].copy_from_slice(header);
-    (LessSafeKey::new(subkey), aead::Nonce::assume_unique_for_key(nonce))
+fn cipher(key: &Key) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(key.of_datagrams().into())
 }
 
-fn associated(header: &[u8], receiver: &NodeId) -> Aad<Vec<u8>> {
-    Aad::from([header, receiver.as_str().as_bytes()].concat())
+fn full_nonce(random: &Nonce, header: &[u8]) -> XNonce {
+    random.iter().chain(header).copied().collect()
+}
+
+fn associated(header: &[u8], receiver: &NodeId) -> Vec<u8> {
+    [header, receiver.as_str().as_bytes()].concat()
 }
 
 /// Encodes a number in 48 bits, big-endian and saturating. That covers 89 years at 100,000
@@ -136,7 +128,6 @@ fn from_number(bytes: &[u8; NUMBER_BYTES]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
     use proptest::prelude::*;
 
     use super::*;
@@ -145,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn independent_implementation_decrypts_sealed_datagrams(
+        fn sealed_datagram_has_the_documented_layout(
             key: [u8; 32],
             random: Nonce,
             name in "[a-z]{1,40}",
