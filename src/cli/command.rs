@@ -21,10 +21,13 @@ use tokio::sync::watch;
 
 use crate::cli::process_group::{self, Group};
 use crate::cli::run_settings::RunSettings;
-use crate::cli::systemd;
 use crate::handlers::options::TIMEOUT_DEFAULT;
 use crate::prelude::*;
 use crate::{MeshBuilder, ShutdownReport};
+
+/// The environment variables that systemd sets for this service. A child process that inherited
+/// them would act as if it were the service.
+const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
 /// The exit status with which a command fails its job permanently. It is `EX_DATAERR` of
 /// `sysexits.h`.
@@ -99,7 +102,7 @@ impl Job for CommandJob {
 async fn spawn(command: &str, cx: &JobContext) -> io::Result<Group> {
     let mut shell = process_group::shell(command);
     shell.env_remove("MESHWORK_KEYS");
-    for name in systemd::VARIABLES {
+    for name in SYSTEMD_VARIABLES {
         shell.env_remove(name);
     }
     shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

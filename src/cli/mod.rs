@@ -26,6 +26,7 @@ pub(crate) mod settings;
 pub(crate) mod signals;
 pub(crate) mod sim;
 pub(crate) mod status;
+#[cfg(target_os = "linux")]
 pub(crate) mod systemd;
 pub(crate) mod telemetry;
 pub(crate) mod text;

@@ -17,6 +17,7 @@ use crate::cli::reload::Reloader;
 use crate::cli::run_settings::RunSettings;
 use crate::cli::settings;
 use crate::cli::signals::{self, ShutdownSignals};
+#[cfg(target_os = "linux")]
 use crate::cli::systemd;
 use crate::cli::text;
 use crate::membership::{Change, MembershipDelivery};
@@ -31,6 +32,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         Ok(configured) => configured,
         Err(error) => {
             output::err(&format!("error: {error}"));
+            #[cfg(target_os = "linux")]
             systemd::failed(&error);
             return ExitCode::from(2);
         }
@@ -46,6 +48,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             output::err(&format!("error: {error}"));
+            #[cfg(target_os = "linux")]
             systemd::failed(&error);
             ExitCode::FAILURE
         }
@@ -109,6 +112,7 @@ async fn run_node(
             return Err(format!("--http: {error}"));
         }
     };
+    #[cfg(target_os = "linux")]
     systemd::started(&mesh);
     actix_rt::spawn(print_membership_changes(members));
     let reload: Reload = Rc::new({
@@ -251,6 +255,7 @@ async fn leave(
     cause: LeaveCause,
 ) -> ExitCode {
     let limit = mesh.drain_limit();
+    #[cfg(target_os = "linux")]
     systemd::stopping(limit);
     let to_abort = if cause == LeaveCause::Signal { "a second signal" } else { "two signals" };
     output::out(&format!(
@@ -267,6 +272,7 @@ async fn leave(
         report = commands.drain(mesh, limit) => {
             if let Some(reason) = &report.fault {
                 let error = format!("the node has stopped: {reason}");
+                #[cfg(target_os = "linux")]
                 systemd::failed(&error);
                 return output::exit_code(Err(error));
             }

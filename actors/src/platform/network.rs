@@ -1,6 +1,5 @@
 //! The differences between the systems' sockets.
 
-use std::ffi::OsStr;
 use std::io;
 use std::net::TcpListener;
 
@@ -23,26 +22,4 @@ pub fn limit_stalls(listener: &TcpListener, ms: u32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::net::sockopt::set_tcp_user_timeout(listener, ms)?;
     Ok(())
-}
-
-/// Sends a datagram to a Unix socket. On Linux, a name that starts with `@` is in the abstract namespace.
-///
-/// # Errors
-/// Returns the system's error.
-#[cfg(unix)]
-pub fn send_local_datagram(name: &OsStr, bytes: &[u8]) -> io::Result<usize> {
-    let socket = std::os::unix::net::UnixDatagram::unbound()?;
-    #[cfg(target_os = "linux")]
-    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::linux::net::SocketAddrExt;
-        use std::os::unix::net::SocketAddr;
-        return socket.send_to_addr(bytes, &SocketAddr::from_abstract_name(name)?);
-    }
-    socket.send_to(bytes, name)
-}
-
-/// Returns `Unsupported`.
-#[cfg(windows)]
-pub fn send_local_datagram(_: &OsStr, _: &[u8]) -> io::Result<usize> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "Windows has no Unix datagram sockets"))
 }
