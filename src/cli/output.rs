@@ -1,19 +1,16 @@
 //! Writes output and log lines without blocking the caller.
 //!
-//! Stdout and stderr each have a writer thread and a bounded queue of lines. A line is dropped if the queue
-//! is full or the write fails, for example on a full disk or a closed pipe. Dropped lines are counted, and
-//! the count is printed once writing works again. A log that cannot be written therefore never stops or
-//! delays a node.
+//! Stdout and stderr each have a writer thread and a bounded queue of lines. A line is dropped if the
+//! queue is full or the write fails, for example on a full disk or a closed pipe. A log that cannot
+//! be written therefore never stops or delays a node.
 
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, mpsc};
+use std::time::Duration;
 
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
 /// The maximum number of queued lines per stream.
 const LINES_MAX: usize = 4_096;
@@ -22,17 +19,17 @@ const LINE_BYTES_MAX: usize = 16 << 10;
 /// How long the program waits at exit for queued lines to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 
-static STDOUT: LazyLock<Lines> = LazyLock::new(|| Lines::new("stdout", io::stdout));
-static STDERR: LazyLock<Lines> = LazyLock::new(|| Lines::new("stderr", io::stderr));
+static STDOUT: LazyLock<Lines> = LazyLock::new(|| Lines::new("stdout", io::stdout()));
+static STDERR: LazyLock<Lines> = LazyLock::new(|| Lines::new("stderr", io::stderr()));
 
 /// Writes a line to stdout.
 pub(crate) fn out(line: &str) {
-    STDOUT.send(crate::cli::text::fit(&format!("{line}\n"), io::stdout()).into_bytes());
+    STDOUT.send(crate::cli::text::fit(&format!("{line}\n"), io::stdout()).as_bytes());
 }
 
 /// Writes a line to stderr.
 pub(crate) fn err(line: &str) {
-    STDERR.send(crate::cli::text::fit(&format!("{line}\n"), io::stderr()).into_bytes());
+    STDERR.send(crate::cli::text::fit(&format!("{line}\n"), io::stderr()).as_bytes());
 }
 
 /// Prints a command's error, if any, and returns its exit status.
@@ -41,47 +38,29 @@ pub(crate) fn exit_code(done: Result<(), String>) -> ExitCode {
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Waits up to [`FLUSH_LIMIT`] for all queued lines to be written.
+/// Waits up to [`FLUSH_LIMIT`] for all queued lines to be written. Later lines are dropped.
 pub(crate) fn flush() {
-    let until = Instant::now() + FLUSH_LIMIT;
-    STDOUT.flush(until);
-    STDERR.flush(until);
+    let (done, flushed) = mpsc::channel::<()>();
+    for worker in [&STDOUT, &STDERR].into_iter().filter_map(|it| LazyLock::get(it)?.take_worker()) {
+        let done = done.clone();
+        // Dropping the guard of a full queue prints to stdout, which may be blocked too.
+        _ = std::thread::Builder::new().spawn(move || drop((worker, done)));
+    }
+    drop(done);
+    _ = flushed.recv_timeout(FLUSH_LIMIT);
 }
 
-/// The writer for `tracing`. It queues each event for stderr as a single item.
-#[derive(Clone, Copy, Debug)]
+/// The writer for `tracing`, which writes each event at once.
 pub(crate) struct Log;
 
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = LogEvent;
-
-    fn make_writer(&'a self) -> LogEvent {
-        LogEvent(Vec::new())
-    }
-}
-
-/// One event while it is being formatted.
-#[derive(Debug)]
-pub(crate) struct LogEvent(Vec<u8>);
-
-impl Write for LogEvent {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = LINE_BYTES_MAX.saturating_sub(self.0.len());
-        self.0.extend_from_slice(&bytes[..bytes.len().min(room)]);
-        Ok(bytes.len())
+impl Write for Log {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        STDERR.send(event);
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl Drop for LogEvent {
-    fn drop(&mut self) {
-        if self.0.last().is_some_and(|last| *last != b'\n') {
-            self.0.push(b'\n');
-        }
-        STDERR.send(std::mem::take(&mut self.0));
     }
 }
 
@@ -111,91 +90,71 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-enum QueueItem {
-    Line(Vec<u8>),
-    /// A flush marker. The writer drops the sender once all earlier lines are written.
-    Flush(SyncSender<()>),
-}
-
 /// The queue of lines for one output stream's writer thread.
 struct Lines {
-    queue: SyncSender<QueueItem>,
-    dropped: Arc<AtomicU64>,
+    queue: NonBlocking,
+    worker: Mutex<Option<WorkerGuard>>,
 }
 
 impl Lines {
-    fn new<W: Write + 'static>(name: &'static str, stream: fn() -> W) -> Self {
-        let (queue, pieces) = sync_channel(LINES_MAX);
-        let dropped = Arc::new(AtomicU64::new(0));
-        let writer = Writer { name, dropped: dropped.clone(), reported: 0 };
-        // If the thread cannot be spawned, every line is dropped. There is nowhere to report that
-        // error.
-        let _ = std::thread::Builder::new().name(name.into()).spawn(move || {
-            writer.run(&pieces, stream);
-        });
-        Self { queue, dropped }
+    fn new(name: &'static str, stream: impl Write + Send + 'static) -> Self {
+        let overflows = Arc::new(OnceLock::new());
+        let stream =
+            GapReporter { name, stream, overflows: overflows.clone(), reported: 0, failed: 0 };
+        let builder =
+            NonBlockingBuilder::default().thread_name(name).buffered_lines_limit(LINES_MAX);
+        let (queue, worker) = builder.finish(stream);
+        overflows.get_or_init(|| queue.error_counter());
+        Self { queue, worker: Some(worker).into() }
     }
 
-    fn send(&self, mut line: Vec<u8>) {
-        if line.len() > LINE_BYTES_MAX {
-            line.truncate(LINE_BYTES_MAX - 1);
-            line.push(b'\n');
-        }
-        if self.queue.try_send(QueueItem::Line(line)).is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
-        }
+    fn send(&self, line: &[u8]) {
+        let mut queue = self.queue.clone();
+        _ = match line.len() > LINE_BYTES_MAX {
+            true => queue.write(&[&line[..LINE_BYTES_MAX - 1], b"\n"].concat()),
+            false => queue.write(line),
+        };
     }
 
-    fn flush(&self, until: Instant) {
-        let (sender, written) = sync_channel(0);
-        if self.queue.try_send(QueueItem::Flush(sender)).is_ok() {
-            let left = until.saturating_duration_since(Instant::now());
-            // Continue whether the flush completed or timed out.
-            let _: Result<(), RecvTimeoutError> = written.recv_timeout(left);
-        }
+    fn take_worker(&self) -> Option<WorkerGuard> {
+        self.worker.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-struct Writer {
+/// A stream that states how many lines were dropped, once writing works again.
+struct GapReporter<W> {
     name: &'static str,
-    dropped: Arc<AtomicU64>,
-    /// The number of dropped lines that have been reported.
-    reported: u64,
+    stream: W,
+    /// Counts the lines that did not fit into the queue.
+    overflows: Arc<OnceLock<ErrorCounter>>,
+    failed: usize,
+    reported: usize,
 }
 
-impl Writer {
-    fn run<W: Write>(mut self, pieces: &Receiver<QueueItem>, stream: fn() -> W) {
-        while let Ok(piece) = pieces.recv() {
-            match piece {
-                QueueItem::Line(line) => {
-                    let mut stream = stream();
-                    self.report_dropped(&mut stream);
-                    if stream.write_all(&line).and_then(|()| stream.flush()).is_err() {
-                        self.dropped.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-                QueueItem::Flush(sender) => drop(sender),
-            }
-        }
-    }
-
-    /// Writes how many lines were dropped since the last report, if any.
-    fn report_dropped(&mut self, stream: &mut impl Write) {
-        let dropped = self.dropped.load(Ordering::Relaxed);
-        let lost = dropped - self.reported;
-        if lost > 0 {
-            let said = format!("... {lost} lines of {} were lost ...\n", self.name);
-            if stream.write_all(said.as_bytes()).is_ok() {
+impl<W: Write> Write for GapReporter<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let dropped = self.failed + self.overflows.get().map_or(0, ErrorCounter::dropped_lines);
+        if dropped > self.reported {
+            let gap =
+                format!("... {} lines of {} were lost ...\n", dropped - self.reported, self.name);
+            if self.stream.write_all(gap.as_bytes()).is_ok() {
                 self.reported = dropped;
             }
         }
+        self.failed +=
+            usize::from(self.stream.write_all(line).and_then(|()| self.stream.flush()).is_err());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
-    use std::sync::{Condvar, Mutex};
+    use std::sync::Condvar;
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use meshwork_test_support::wait::until;
 
@@ -214,6 +173,7 @@ mod tests {
     static FAULT: Mutex<Fault> = Mutex::new(Fault::Fails);
     static FAULT_CHANGED: Condvar = Condvar::new();
     static IS_WAITING: AtomicBool = AtomicBool::new(false);
+    static FAILURES: AtomicUsize = AtomicUsize::new(0);
     static WRITTEN: Mutex<String> = Mutex::new(String::new());
 
     impl Write for Stream {
@@ -224,6 +184,7 @@ mod tests {
             };
             let fault = FAULT_CHANGED.wait_while(FAULT.lock().unwrap(), waits).unwrap();
             if *fault == Fault::Fails {
+                FAILURES.fetch_add(usize::from(bytes == b"lost\n"), Ordering::SeqCst);
                 return Err(io::ErrorKind::StorageFull.into());
             }
             WRITTEN.lock().unwrap().push_str(std::str::from_utf8(bytes).unwrap());
@@ -240,33 +201,28 @@ mod tests {
         FAULT_CHANGED.notify_all();
     }
 
-    /// Waits until all queued lines have been written, even if the queue is full.
-    fn written(lines: &Lines) {
-        let (sender, written) = sync_channel(0);
-        lines.queue.send(QueueItem::Flush(sender)).unwrap();
-        written.recv().unwrap_err();
+    fn await_written(line: &str, count: usize) {
+        until(line, || WRITTEN.lock().unwrap().matches(line).count() == count);
     }
 
     #[test]
     fn unwritable_lines_are_counted_and_reported_without_blocking() {
-        let lines = Lines::new("test", || Stream);
-        (0..3).for_each(|_| lines.send(b"lost\n".to_vec()));
-        written(&lines);
+        let lines = Lines::new("test", Stream);
+        (0..3).for_each(|_| lines.send(b"lost\n"));
+        until("the writes have failed", || FAILURES.load(Ordering::SeqCst) == 3);
         set_fault(Fault::None);
-        lines.send(b"one\n".to_vec());
-        written(&lines);
+        lines.send(b"one\n");
+        await_written("one\n", 1);
         set_fault(Fault::Waits);
-        lines.send(b"two\n".to_vec());
+        lines.send(b"two\n");
         until("the writer waits", || IS_WAITING.load(Ordering::SeqCst));
         for _ in 0..LINES_MAX + 100 {
-            lines.send(b"two\n".to_vec());
+            lines.send(b"two\n");
         }
-        // The flush returns even though the stream is blocked and the queue is full.
-        lines.flush(Instant::now());
         set_fault(Fault::None);
-        written(&lines);
-        lines.send(vec![b'x'; 2 * LINE_BYTES_MAX]);
-        written(&lines);
+        await_written("two\n", LINES_MAX + 1);
+        lines.send(&[b'x'; 2 * LINE_BYTES_MAX]);
+        await_written("x\n", 1);
         let all = WRITTEN.lock().unwrap().clone();
         assert!(all.starts_with("... 3 lines of test were lost ...\none\n"), "{all}");
         assert_eq!(all.matches("were lost").count(), 2, "once for each gap");

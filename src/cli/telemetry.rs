@@ -25,7 +25,7 @@ impl Telemetry {
         // `actix_http` is silenced, because an HTTP client's mistakes are reported to that client.
         let level = if is_node { "info" } else { "warn" };
         let default = |_| format!("{level},actix_server=warn,actix_http=off").into();
-        let log = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(Log);
+        let log = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(|| Log);
         let log = match format {
             LogFormat::Text => {
                 log.with_ansi(std::io::stderr().is_terminal() && !no_color()).boxed()
