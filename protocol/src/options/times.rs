@@ -4,11 +4,15 @@
 //! implemented by hand here because the SQL function `meshwork.enqueue_json` has to accept exactly
 //! the same strings.
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
+
 /// The longest duration, about 292 years. It is also the limit of the command line's options.
 const DURATION_MS_MAX: u64 = i64::MAX as u64 / 1_000_000;
 /// The last millisecond of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_MS: u64 = 86_400_000;
 /// The units in which durations are written.
 const UNITS: [(&str, u64); 5] =
@@ -100,53 +104,26 @@ pub(super) fn write_duration(ms: u64) -> String {
 pub(super) fn parse_time(text: &str) -> Option<u64> {
     let mut text = TextCursor(text.strip_prefix("+00").unwrap_or(text));
     let year = text.field("", 19, 99)? * 100 + text.field("", 0, 99)?;
-    let month = text.field("-", 1, 12)?;
-    let day = text.field("-", 1, days_of(year, month))?;
+    let (month, day) = (text.field("-", 1, 12)?, text.field("-", 1, 31)?);
+    let date = Date::new(year as i16, month as i8, day as i8).ok()?;
     ["T", "t", " "].into_iter().find(|separator| text.skip(separator))?;
-    let days = days_before(year) + (1..month).map(|it| days_of(year, it)).sum::<u64>() + day - 1;
-    let mut ms = days * DAY_MS + text.clock_ms(23)?;
+    let mut ms = date.duration_since(EPOCH.date()).as_millis() + i128::from(text.clock_ms(23)?);
     if text.skip("-") {
-        ms += text.clock_ms(25)?;
+        ms += i128::from(text.clock_ms(25)?);
     } else if text.skip("+") {
-        ms -= text.clock_ms(25)?;
+        ms -= i128::from(text.clock_ms(25)?);
     } else if !(text.skip("Z") || text.skip("z")) {
         return None;
     }
     // The UTC offset already determines the time, so a zone name such as `[Europe/Paris]` is
     // ignored.
     let is_read = text.0.is_empty() || text.0.starts_with('[') && text.0.ends_with(']');
-    ms.checked_sub(days_before(1970) * DAY_MS).filter(|ms| is_read && *ms <= TIME_MS_MAX)
+    u64::try_from(ms).ok().filter(|ms| is_read && *ms <= TIME_MS_MAX)
 }
 
 /// Writes a timestamp in UTC.
 pub(super) fn write_time(unix_ms: u64) -> String {
-    let unix_ms = unix_ms.min(TIME_MS_MAX);
-    let (days, ms) = (days_before(1970) + unix_ms / DAY_MS, unix_ms % DAY_MS);
-    let mut year = days / 366;
-    while days_before(year + 1) <= days {
-        year += 1;
-    }
-    let (mut month, mut day) = (1, days - days_before(year) + 1);
-    while day > days_of(year, month) {
-        day -= days_of(year, month);
-        month += 1;
-    }
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1_000)
-}
-
-/// Returns the number of days from the start of year 1 to the start of `year`.
-fn days_before(year: u64) -> u64 {
-    let years = year - 1;
-    years * 365 + years / 4 - years / 100 + years / 400
-}
-
-fn days_of(year: u64, month: u64) -> u64 {
-    match month {
-        2 => days_before(year + 1) - days_before(year) - 337,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
+    format!("{:.3}Z", EPOCH + SignedDuration::from_millis(unix_ms.min(TIME_MS_MAX) as i64))
 }
 
 /// The part of a text that has not been read yet.
