@@ -51,7 +51,7 @@ impl FailedStep {
 #[derive(Debug, Default)]
 pub struct FailedStepTracker {
     /// The steps whose work has ended without a result.
-    pub(super) unfinished: Vec<FailedStep>,
+    unfinished: Vec<FailedStep>,
     failed_step: Option<FailedStep>,
 }
 
@@ -68,6 +68,15 @@ impl FailedStepTracker {
             self.failed_step =
                 Some(FailedStep { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
         }
+    }
+
+    /// Records how long the work of a step has run without a result. The step may have been blamed
+    /// already, for a mistake in that work.
+    pub(super) fn end_work(&mut self, work: FailedStep) {
+        if let Some(blamed) = self.failed_step.as_mut().filter(|it| it.step == work.step) {
+            blamed.ran_ms = work.ran_ms;
+        }
+        self.unfinished.push(work);
     }
 
     /// Returns the step that has been blamed.

@@ -534,9 +534,7 @@ impl Journal {
     /// Notes how long the work of a step has run, before the handler [leaves](Self::leave) the step.
     pub fn end_work(&mut self, name: &str, ran_ms: u64) {
         if matches!(self.steps.get(name), Some(JournalEntry::Running(_))) {
-            self.failed_steps
-                .unfinished
-                .push(FailedStep { step: name.into(), ran_ms: Some(ran_ms) });
+            self.failed_steps.end_work(FailedStep { step: name.into(), ran_ms: Some(ran_ms) });
         }
     }
 

@@ -278,3 +278,25 @@ fn step_backoff_resets_the_deadline_for_finding_a_node_that_can_decode_the_flow(
     };
     assert_eq!(request.forgets, [deadline.name]);
 }
+
+#[test]
+fn undecodable_signal_is_discarded_unless_the_flow_has_gone_on_after_it() {
+    let answer = r#"{"source":"signal paid","values":[1]}"#;
+    let (wait, later) = (result("wait", answer), result("later", "1"));
+    let noted = |note: &str| result("\u{1}notes 0", &format!(r#"[{{"{note}":"wait"}}]"#));
+    for (steps, requested, is_discarded) in [
+        (vec![wait.clone()], &["wait"][..], true),
+        (vec![wait.clone(), later.clone()], &["wait", "later"], true),
+        (vec![wait.clone(), later.clone(), noted("rejected")], &["wait"], true),
+        (vec![wait.clone(), later.clone()], &["wait"], false),
+        (vec![wait.clone(), later.clone(), noted("passed")], &["wait", "later"], false),
+    ] {
+        let it = &mut journal(steps.clone());
+        requested.iter().for_each(|name| it.ask(&(*name).into()).unwrap());
+        reach(it, "wait", StepKind::Wait).unwrap();
+        it.refuse_signal("wait", answer.into());
+        it.stop(FlowStop::Fault(Fault::Undecodable, "not a payment".into()));
+        let blame = it.blame(&it.stopped().unwrap().end());
+        assert_eq!(blame.malformed().len(), usize::from(is_discarded), "{steps:?} {requested:?}");
+    }
+}

@@ -86,7 +86,7 @@ async fn check_stops(api: &Api) {
         ("error", "ship", false),
         ("panic", "ship", false),
         ("timeout", "ship", false),
-        ("late", "ship", false),
+        ("late", "notify", true),
         ("parent", "notify", true),
     ] {
         let timeout = if way == "timeout" { "200ms" } else { "1h" };

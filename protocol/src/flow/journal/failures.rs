@@ -73,10 +73,16 @@ impl Journal {
     /// Notes that the signal in `answer` does not decode. If the flow halts, the signal is discarded,
     /// unless an earlier attempt has accepted it.
     pub fn refuse_signal(&mut self, name: &str, answer: Arc<str>) {
-        if !self.is_replayed(name) {
-            self.unsent.push(Note::Rejected(name.into()));
-        } else if !self.history.rejected.contains(name) || self.history.ranks.contains_key(name) {
+        let is_noted = self.is_replayed(name) && self.history.rejected.contains(name);
+        // A stored answer alone proves nothing, because a node can crash before it decodes the
+        // answer. An attempt that went on has noted the wait's rank, or stored a step that follows it.
+        let is_accepted = self.history.ranks.contains_key(name)
+            || (!is_noted && self.unrequested().next().is_some());
+        if self.is_replayed(name) && is_accepted {
             return;
+        }
+        if !is_noted {
+            self.unsent.push(Note::Rejected(name.into()));
         }
         self.malformed.push((name.into(), answer));
     }

@@ -24,6 +24,14 @@ impl Journal {
         Ok(())
     }
 
+    /// Iterates over the steps with a stored result, failure or backoff that the handler has not
+    /// requested yet.
+    pub(super) fn unrequested(&self) -> impl Iterator<Item = &Arc<str>> {
+        let backoffs = self.history.backoffs.iter().filter(|(_, it)| it.is_current).map(|it| it.0);
+        let stored = self.steps.keys().chain(self.history.failures.keys()).chain(backoffs);
+        stored.filter(|name| !self.asked.contains(*name))
+    }
+
     /// Records that the handler has dropped a step, so that other steps no longer wait for that
     /// step to be replayed.
     pub fn abandon(&mut self, name: &str) {
