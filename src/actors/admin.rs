@@ -8,6 +8,7 @@ use meshwork_protocol::durable::inspect::{
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::decode::decode;
 use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
 use meshwork_protocol::store::StoreError;
 use serde::Serialize;
@@ -249,7 +250,6 @@ fn to_json(state: &(impl Serialize + ?Sized)) -> Result<Box<RawValue>, ActorErro
 /// Encodes a state, and checks that it survives a round trip through JSON.
 fn encode<A: DurableActor>(state: &A) -> Result<Box<RawValue>, ActorError> {
     let json = to_json(state)?;
-    let checked =
-        serde_json::from_str::<A>(json.get()).and_then(|_| check_options(state, json.get()));
+    let checked = decode::<A>(json.get()).and_then(|_| check_options(state, json.get()));
     checked.map(|()| json).map_err(|error| ActorError::NotJson(error.to_string()))
 }

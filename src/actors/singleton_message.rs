@@ -49,7 +49,7 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Strin
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T, String> {
-    serde_json::from_str(json)
+    meshwork_protocol::job::decode::decode(json)
         .map_err(|error| format!("{error}; both nodes must agree on its type"))
 }
 

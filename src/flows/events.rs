@@ -7,6 +7,7 @@ use meshwork_actors::jobs::steps::DecodeCheck;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::Signal;
 use meshwork_protocol::id::SignalName;
+use meshwork_protocol::job::decode::decode;
 use meshwork_protocol::store::flows::mailbox::{Arrival, MailSource, read_outcome};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -168,7 +169,7 @@ fn outcomes<T: DeserializeOwned>(values: &[&RawValue]) -> Result<Vec<Outcome<T>>
 }
 
 fn signal<S: Signal>(values: &[&RawValue]) -> Result<S, String> {
-    serde_json::from_str(only(values)?.get()).map_err(|e| e.to_string())
+    decode(only(values)?.get()).map_err(|e| e.to_string())
 }
 
 /// The index of the event that has answered a wait, and that event's values. `None` means that the

@@ -2,6 +2,7 @@
 
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::job::decode::decode;
 use serde::de::DeserializeOwned;
 
 /// The final outcome of a job whose handler returns a `T`.
@@ -126,7 +127,7 @@ impl<T: DeserializeOwned> TryFrom<Recorded> for Outcome<T> {
 
     fn try_from(recorded: Recorded) -> Result<Self, OutcomeError> {
         match recorded {
-            Recorded::Succeeded(json) => serde_json::from_str(&json)
+            Recorded::Succeeded(json) => decode(&json)
                 .map(Self::Succeeded)
                 .map_err(|error| OutcomeError::NotDecoded(error.to_string())),
             Recorded::Dead { error, attempts } => Ok(Self::Failed { error, attempts }),

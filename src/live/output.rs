@@ -5,6 +5,7 @@ use std::future::ready;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::enqueue::{Job, Ticket};
+use meshwork_protocol::job::decode::decode;
 use meshwork_protocol::output::entry::{OutputEntry, OutputItem, Reset, with_value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -78,12 +79,10 @@ where
 {
     let updates = events.try_filter_map(|event| {
         ready(match event {
-            TailEvent::Entry(OutputEntry::Item(item)) => {
-                match serde_json::from_str::<T>(item.value.get()) {
-                    Ok(value) => Ok(Some(OutputUpdate::Item(with_value(item, value)))),
-                    Err(error) => Err(OutcomeError::ItemNotDecoded(item.offset, error.to_string())),
-                }
-            }
+            TailEvent::Entry(OutputEntry::Item(item)) => match decode::<T>(item.value.get()) {
+                Ok(value) => Ok(Some(OutputUpdate::Item(with_value(item, value)))),
+                Err(error) => Err(OutcomeError::ItemNotDecoded(item.offset, error.to_string())),
+            },
             TailEvent::Entry(OutputEntry::Reset(reset)) => Ok(Some(OutputUpdate::Reset(reset))),
             TailEvent::Missed(count) => Ok(Some(OutputUpdate::Missed(count))),
             TailEvent::Row(row) => row

@@ -8,13 +8,15 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
+use crate::job::decode::decode;
+
 /// Decodes `json`, which is the serialized `value`.
 ///
 /// # Errors
 /// Returns an error if the text does not decode, or a `Some` has become `None`.
 pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Result<T, Error> {
     check_options(value, json)?;
-    serde_json::from_str(json)
+    decode(json)
 }
 
 /// Checks that decoding `json`, the serialized `value`, preserves every `Some`. Passes if `json`

@@ -1,5 +1,6 @@
 //! The job data model: specifications, claims, states, retry policy and recorded outcomes.
 
+pub mod decode;
 pub mod defaults;
 pub mod encoding;
 pub mod handlers;

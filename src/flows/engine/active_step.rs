@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
+use meshwork_protocol::job::decode::decode;
 use meshwork_protocol::job::encoding::phrases::{
     AS_JSON, CANNOT_BE_DECODED_AS, CANNOT_BE_READ_BACK,
 };
@@ -187,7 +188,7 @@ impl<'a> ActiveStep<'a> {
 
     /// Returns the result that an earlier attempt has stored.
     pub(crate) async fn replay<T: DeserializeOwned>(&self, json: &str) -> Result<T, JobError> {
-        let error = match serde_json::from_str(json) {
+        let error = match decode(json) {
             Ok(value) => {
                 self.pass();
                 return Ok(value);

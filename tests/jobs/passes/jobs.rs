@@ -178,7 +178,7 @@ async fn worker_handler_error_determines_whether_job_is_retried() {
     let Outcome::Failed { error, attempts: 1 } = mesh.outcome(&ticket).await.unwrap() else {
         panic!()
     };
-    assert!(error.contains("invalid type: string \"twelve\", expected u64"), "{error}");
+    assert!(error.ends_with("invalid type, expected u64"), "{error}");
 
     // The same worker process still runs jobs.
     let ticket = mesh.enqueue(Enqueue::new(&Square(3))).await.unwrap();

@@ -76,7 +76,7 @@ async fn redaction_closure_is_told_the_handler_and_which_part_of_the_job_it_reda
 }
 
 #[test_macros::actix]
-async fn value_quoted_in_decoding_error_is_hidden_and_not_searchable() {
+async fn decoding_error_stores_no_value_and_its_path_is_hidden() {
     const HIDDEN: &str = "failed to decode the arguments: [redacted]";
     let server = Server::start(false);
     for store in [None, Some(Store::postgres(&server.url("postgres")).unwrap())] {
@@ -87,7 +87,8 @@ async fn value_quoted_in_decoding_error_is_hidden_and_not_searchable() {
         assert_eq!(outcome["error"], HIDDEN);
         let id = text(&outcome["id"]);
         let stored = shop.mesh.job_details(id.parse().unwrap()).await.unwrap().unwrap();
-        assert!(stored.summary.error.unwrap().contains(SECRET));
+        let stored = stored.summary.error.unwrap();
+        assert!(stored.contains("invalid type, expected") && !stored.contains(SECRET), "{stored}");
 
         api.until("GET /nodes", "/nodes/0/last_error", format!("count: {HIDDEN}")).await;
         let mut shown = Vec::new();

@@ -12,6 +12,8 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
+use crate::job::decode::without_value;
+
 type Names = &'static [&'static str];
 
 /// The observations from decoding one JSON text.
@@ -32,11 +34,13 @@ impl Observations {
     /// Decodes `json`.
     ///
     /// # Errors
-    /// Returns the error of `serde_json::from_str`.
+    /// Fails like [`decode`](crate::job::decode::decode).
     pub fn decode<T: DeserializeOwned>(&self, json: &str) -> Result<T, String> {
         let mut reader = serde_json::Deserializer::from_str(json);
         let value = T::deserialize(Observed(&mut reader, self));
-        value.and_then(|value| reader.end().map(|()| value)).map_err(|error| error.to_string())
+        value
+            .and_then(|value| reader.end().map(|()| value))
+            .map_err(|error| without_value::<T>(json, &error).to_string())
     }
 
     /// Returns the value for [`StoredActor::accepted`](crate::durable::StoredActor::accepted).
