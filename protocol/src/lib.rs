@@ -45,7 +45,7 @@ pub mod routing;
 pub mod schedule;
 #[cfg(feature = "sim")]
 pub mod sim;
-pub mod sorted;
+pub mod sort;
 pub mod store;
 pub mod time;
 pub mod transport;

@@ -1,5 +1,6 @@
 //! Registers singletons with a `MeshBuilder`, and calls them through a `Mesh`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_protocol::durable::singleton::calls::SingletonError;
 use meshwork_protocol::durable::singleton::wire::Request;
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::sorted::SortedMap;
 use tokio::sync::oneshot;
 
 use crate::actors::singleton_message::{SingletonMessage, decode, encode, forward};
@@ -42,7 +42,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Singleton<A: Actor> {
     name: String,
     create: Box<dyn Fn(SingletonContext) -> A + Send>,
-    messages: SortedMap<&'static str, Forward<A>>,
+    messages: BTreeMap<&'static str, Forward<A>>,
     revision: u32,
     problem: Option<String>,
 }
@@ -52,7 +52,7 @@ impl<A: Actor<Context = Context<A>>> Singleton<A> {
     pub fn new(name: &str, create: impl Fn(SingletonContext) -> A + Send + 'static) -> Self {
         let problem = HandlerName::new(name).err().map(|error| error.to_string());
         let (name, create) = (name.into(), Box::new(create));
-        Self { name, create, messages: SortedMap::new(), revision: 0, problem }
+        Self { name, create, messages: BTreeMap::new(), revision: 0, problem }
     }
 
     /// Lets any node send `M` with [`Mesh::call_singleton`].

@@ -1,5 +1,6 @@
 //! Runs a client's subscription hub, which exchanges frames with the nodes through the store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,6 @@ use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::LivePayload;
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::time::Instant;
@@ -48,7 +48,7 @@ impl ClientLive {
     ) -> (Self, Recipient<ParcelsStored>) {
         let status = if has_notices { Ok(()) } else { Err(LiveError::NoRoute) };
         let known =
-            Mutex::new(CachedPeers { nodes: SortedMap::new(), status, until: Instant::ZERO });
+            Mutex::new(CachedPeers { nodes: BTreeMap::new(), status, until: Instant::ZERO });
         let peers = Arc::new(ClientPeers { store: store.clone(), name: name.clone(), known });
         let shared = peers.clone();
         let find_peers: FindPeers = Box::new(move || {
@@ -111,7 +111,7 @@ struct ClientPeers {
 #[derive(Clone)]
 struct CachedPeers {
     /// The result of the last read that succeeded.
-    nodes: SortedMap<NodeId, Generation>,
+    nodes: BTreeMap<NodeId, Generation>,
     status: Result<(), LiveError>,
     until: Instant,
 }
@@ -127,7 +127,7 @@ impl ClientPeers {
         CachedPeers::clone(&known)
     }
 
-    async fn read(&self) -> Result<SortedMap<NodeId, Generation>, LiveError> {
+    async fn read(&self) -> Result<BTreeMap<NodeId, Generation>, LiveError> {
         let listen = SendHints { from: self.name.clone(), hints: Vec::new() };
         if !self.store.call(listen).await? {
             return Err(LiveError::NoRoute);

@@ -1,6 +1,6 @@
 //! Checks the waiting calls of a node or client for [stalls](meshwork_protocol::durable::stall).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 
 use actix_rt::time::sleep;
@@ -12,7 +12,6 @@ use meshwork_protocol::durable::stall::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::encoding::Unreadable;
-use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::{Lookup, ReadJob, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot};
@@ -99,12 +98,12 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
 async fn read_stalls(
     store: &StoreHandle,
     calls: Vec<JobId>,
-) -> StoreResult<SortedMap<JobId, ActorStall>> {
-    let waits = SortedMap::from_iter(store.call(ReadWaits { jobs: calls.clone() }).await?);
+) -> StoreResult<BTreeMap<JobId, ActorStall>> {
+    let waits = BTreeMap::from_iter(store.call(ReadWaits { jobs: calls.clone() }).await?);
     let next =
         |call: &JobId| stall::next_message(*call, waits.get(call).map_or(&[], Vec::as_slice));
-    let jobs = Vec::from_iter(calls.iter().filter_map(next).collect::<SortedSet<_>>());
-    let mut stalls = SortedMap::new();
+    let jobs = Vec::from_iter(calls.iter().filter_map(next).collect::<BTreeSet<_>>());
+    let mut stalls = BTreeMap::new();
     for row in store.call(Lookup { jobs: jobs.clone() }).await? {
         if row.last_error.as_deref().is_some_and(Unreadable::matches)
             && let Some(message) = store.call(ReadJob { job: row.id }).await?

@@ -18,7 +18,7 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::ChunkPosition;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use tokio::sync::{mpsc, oneshot};
 
 use super::context::{DataType, JobContext, arguments, checked_end_of};

@@ -1,5 +1,6 @@
 //! Buffers the progress reports of running handlers until the node writes them to the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::output::bounds::ANNOUNCED_REPORTS_MAX;
-use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use tokio::sync::Notify;
 
 use super::context::JobContext;
@@ -29,13 +29,13 @@ pub(crate) struct ProgressBoard {
 
 #[derive(Default)]
 struct ProgressReports {
-    unwritten: SortedMap<Claim, Progress>,
-    in_flight: SortedSet<Claim>,
+    unwritten: BTreeMap<Claim, Progress>,
+    in_flight: BTreeSet<Claim>,
     /// The number of progress reports that each attempt has tried to announce since the last write.
-    announced: SortedMap<Claim, usize>,
+    announced: BTreeMap<Claim, usize>,
     /// The attempts whose latest report exceeded the announcement limit. That report is announced
     /// with the next write, or when the attempt finishes.
-    withheld: SortedMap<Claim, Live>,
+    withheld: BTreeMap<Claim, Live>,
 }
 
 impl ProgressBoard {

@@ -4,7 +4,7 @@
 //! The node has claimed only the first job of such a chunk, its *leader*. The other jobs are its
 //! *followers*.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk, may_follow,
@@ -66,7 +65,7 @@ impl ExclusiveKeys {
 /// Returns `handlers`, with each batch handler in `rules` wrapped so that it runs serial chunks.
 pub(crate) fn lead(
     handlers: Arc<Handlers>,
-    rules: &SortedMap<HandlerName, ChunkRule>,
+    rules: &BTreeMap<HandlerName, ChunkRule>,
     hooks: Hooks,
     sharing: Sharing,
 ) -> Arc<Handlers> {

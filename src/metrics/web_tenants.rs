@@ -3,6 +3,7 @@
 //! Labels go to the ledger's busiest tenants, whereas a node's metrics label the first tenants
 //! seen. A server can have thousands of tenants, and one that floods it is rarely among the first.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +11,6 @@ use std::time::Duration;
 use meshwork_actors::runtime::fair::TenantKey;
 use meshwork_protocol::activity::OTHER;
 use meshwork_protocol::fair::{Ledger, Usage};
-use meshwork_protocol::sorted::SortedMap;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -67,7 +67,7 @@ pub fn register_web_tenants<K: TenantKey>(
     registry.sub_registry_with_prefix("meshwork").register_collector(collector);
 }
 
-type Rows = SortedMap<String, Totals>;
+type Rows = BTreeMap<String, Totals>;
 
 #[derive(Clone, Copy, Default)]
 struct Totals {

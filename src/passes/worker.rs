@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix_rt::signal::unix::{SignalKind, signal};
 use lexopt::{Arg, ValueExt};
 use meshwork_protocol::passes::layout::Layout;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 
 use super::{ClosureId, Geometry, PassRegistry, Passes, PassesBuilder, Registered};
 

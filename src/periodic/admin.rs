@@ -1,5 +1,6 @@
 //! Lists and changes schedules directly in the store, so that no node has to be running.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use meshwork_protocol::schedule::record::{TickOutcome, edit};
 use meshwork_protocol::schedule::{
     ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,
 };
-use meshwork_protocol::sorted::{OrderBy, SortedSet};
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::{
     Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, StoreError, StoreResult, Swapped,
 };
@@ -252,7 +253,7 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Returns those of `jobs` that are in the store.
-    async fn stored_jobs(self, jobs: Vec<JobId>) -> StoreResult<SortedSet<JobId>> {
+    async fn stored_jobs(self, jobs: Vec<JobId>) -> StoreResult<BTreeSet<JobId>> {
         Ok(self
             .0
             .call(ReadOptions { jobs, after_max: 0 })
@@ -262,7 +263,7 @@ impl ScheduleAdmin<'_> {
             .collect())
     }
 
-    async fn live_nodes(self) -> StoreResult<SortedSet<NodeId>> {
+    async fn live_nodes(self) -> StoreResult<BTreeSet<NodeId>> {
         Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect())
     }
 

@@ -1,11 +1,11 @@
 //! A schedule as a node's code or settings declare it.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, UntypedEnqueue};
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::schedule::{ScheduleDefinition, ScheduleSource};
-use meshwork_protocol::sorted::SortedSet;
 
 use super::cron::Schedule;
 
@@ -49,6 +49,6 @@ impl ScheduleDeclaration {
 
 /// Returns a name that several of the declarations have, if there is one.
 pub(crate) fn duplicate_name(declarations: &[ScheduleDeclaration]) -> Option<&str> {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     declarations.iter().map(|it| it.definition.name.as_str()).find(|name| !names.insert(*name))
 }

@@ -1,6 +1,6 @@
 //! Claims, runs and finishes the jobs of a `TestMesh`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use meshwork_protocol::durable::Host;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::{
@@ -41,7 +40,7 @@ const POLL_EVERY: Duration = Duration::from_millis(2);
 /// The outcome of each attempt that has run.
 type Dispositions = Vec<Disposition>;
 /// Handlers whose jobs are not claimed.
-type ExcludedHandlers = SortedSet<HandlerName>;
+type ExcludedHandlers = BTreeSet<HandlerName>;
 
 pub(super) struct TestDriver {
     pub(super) mesh: Mesh,

@@ -1,5 +1,6 @@
 //! Connects and starts the actors that queue, run and steal jobs.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,6 @@ use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::deque::Dispatcher;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::steal::{RateLimit, Thief};
-use meshwork_protocol::sorted::SortedSet;
 use tokio::sync::watch;
 
 use crate::setup::placement::Arbiters;
@@ -209,7 +209,7 @@ pub(crate) struct Setup {
     /// The store's notices about jobs that were enqueued without a node.
     pub(crate) notices: Option<Notices>,
     /// The handlers that currently lack a database connection, or `None` if no handler needs one.
-    pub(crate) unconnected: Option<watch::Receiver<SortedSet<HandlerName>>>,
+    pub(crate) unconnected: Option<watch::Receiver<BTreeSet<HandlerName>>>,
 }
 
 /// The job actors, connected but not yet started.

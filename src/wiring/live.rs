@@ -1,11 +1,12 @@
 //! Connects the hub of subscriptions.
 
+use std::collections::BTreeMap;
+
 use meshwork_actors::live::handle::HubCommands;
 use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients, TEST_LEASE};
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, NodeId};
-use meshwork_protocol::sorted::SortedMap;
 
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
@@ -33,7 +34,7 @@ pub(super) fn connect(
     move |_| {
         let owner = identity.owner();
         let find_peers: FindPeers = Box::new(move || {
-            let mut peers: SortedMap<NodeId, Generation> =
+            let mut peers: BTreeMap<NodeId, Generation> =
                 table.load().present().map(|it| (it.id.clone(), it.generation)).collect();
             for (node, unlinked) in identity.links().unlinked() {
                 let known = peers.entry(node.clone()).or_insert(unlinked.generation);

@@ -1,5 +1,7 @@
 //! Connects the router of singletons and their hosts.
 
+use std::collections::BTreeMap;
+
 use meshwork_actors::jobs::runner::Extensions;
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::singletons::host::{SingletonHost, StoreRecipients};
@@ -7,7 +9,6 @@ use meshwork_actors::singletons::instance::Instance;
 use meshwork_actors::singletons::{Setup, SingletonRouter};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::singleton::candidate::Config;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
@@ -31,7 +32,7 @@ pub(crate) struct SingletonDefinition {
 
 /// The definitions and settings of a node's singletons.
 pub(crate) struct Singletons {
-    pub(crate) definitions: SortedMap<String, SingletonDefinition>,
+    pub(crate) definitions: BTreeMap<String, SingletonDefinition>,
     pub(crate) crash_budget: usize,
     pub(crate) extensions: Extensions,
     /// The deadline of the drain, once it is requested.

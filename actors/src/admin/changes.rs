@@ -3,13 +3,12 @@
 //!
 //! A bulk action keeps no state except its cursor, so successive calls can go to different nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::inspect::waits::WaitReason;
@@ -83,7 +82,7 @@ impl Admin<'_> {
     /// Notifies the nodes that run cancelled jobs. A node that misses the notification finds out at
     /// its next lease renewal.
     async fn hint_cancelled(self, running: &[(JobId, NodeId)]) {
-        let nodes: SortedSet<NodeId> = running.iter().map(|it| it.1.clone()).collect();
+        let nodes: BTreeSet<NodeId> = running.iter().map(|it| it.1.clone()).collect();
         let hints: Vec<_> = nodes.into_iter().map(|it| (Some(it), Hint::Cancelled)).collect();
         if !hints.is_empty() {
             drop(self.store.call(SendHints { from: origin(), hints }).await);
@@ -93,7 +92,7 @@ impl Admin<'_> {
     /// Requeues dead and cancelled jobs, and resumes halted flows.
     async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let mut changed =
-            SortedSet::from_iter(self.store.call(RetryJobs { jobs: jobs.clone() }).await?);
+            BTreeSet::from_iter(self.store.call(RetryJobs { jobs: jobs.clone() }).await?);
         let left: Vec<JobId> = jobs.iter().filter(|job| !changed.contains(job)).copied().collect();
         let mut halted = Vec::new();
         for (id, job) in self.resolve(&left).await? {
@@ -185,7 +184,7 @@ impl Admin<'_> {
     /// Returns `jobs`, followed by the debounced jobs that they replaced. A replaced job is
     /// cancelled or retried together with its replacement.
     pub async fn with_bursts(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
-        let mut replaced = SortedSet::new();
+        let mut replaced = BTreeSet::new();
         for jobs in jobs.chunks(LIST_MAX) {
             replaced.extend(self.store.call(ReadBursts { jobs: jobs.to_vec() }).await?);
         }

@@ -1,8 +1,9 @@
 //! Signals flows, and presents their steps to operators.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
@@ -58,7 +59,7 @@ impl Admin<'_> {
     }
 
     /// Counts the halted flows of each handler.
-    pub async fn halted(self) -> StoreResult<SortedMap<HandlerName, u64>> {
+    pub async fn halted(self) -> StoreResult<BTreeMap<HandlerName, u64>> {
         count_halted(self.store).await
     }
 
@@ -71,8 +72,8 @@ impl Admin<'_> {
     pub(super) async fn awaiting_events(
         self,
         jobs: Vec<JobId>,
-    ) -> StoreResult<SortedMap<JobId, WaitReason>> {
-        let mut awaiting = SortedMap::new();
+    ) -> StoreResult<BTreeMap<JobId, WaitReason>> {
+        let mut awaiting = BTreeMap::new();
         for (job, waits) in self.store.call(ReadWaits { jobs }).await? {
             if let Some(wait) = waits.iter().find(|wait| wait.event().is_some())
                 && awaits_event(&waits, &self.flow(job).await?.steps)

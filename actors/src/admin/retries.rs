@@ -1,10 +1,9 @@
 //! Retries jobs together with the jobs that were cancelled because of them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, JobStatus, StoreResult};
 
@@ -75,7 +74,7 @@ impl Admin<'_> {
     /// The oldest comes first, so retrying them in batches requeues each prerequisite no later than
     /// its dependants.
     pub async fn cancelled_because_of(self, jobs: &[JobId], max: usize) -> StoreResult<Vec<JobId>> {
-        let (mut found, mut unvisited) = (SortedMap::new(), jobs.to_vec());
+        let (mut found, mut unvisited) = (BTreeMap::new(), jobs.to_vec());
         while !unvisited.is_empty() && found.len() < max {
             let jobs = unvisited.split_off(unvisited.len().saturating_sub(LIST_MAX));
             for (seq, job) in self.store.call(CancelledDependants { jobs, max }).await? {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use meshwork_protocol::flow::notes::rewind_point;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::limits::rules::excerpt;
 use meshwork_protocol::store::{Describe, FoundJob, StoreError, StoreResult};

@@ -1,11 +1,12 @@
 //! Reads the trace of a flow, and the pages of its children.
 
+use std::collections::BTreeSet;
+
 use meshwork_protocol::classify;
 use meshwork_protocol::flow::failed_step::FailedStep;
 use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, FamilyBars, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
@@ -52,7 +53,7 @@ impl Admin<'_> {
             let steps = self.flow(job).await?.steps;
             let times = self.store.call(ReadStepTimes { job }).await?;
             let child_entries = self.store.call(ReadChildEntries { job }).await?;
-            let mut busy = SortedSet::new();
+            let mut busy = BTreeSet::new();
             if summary.state != JobState::Succeeded
                 && child_entries.iter().any(|it| it.state.is_some())
             {

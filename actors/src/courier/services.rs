@@ -1,8 +1,9 @@
 //! The services that `Courier` delivers to.
 
+use std::collections::BTreeMap;
+
 use actix::Recipient;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::wire::parcel::ParcelService;
 
 use crate::transport::messages::{LinkLost, Parcels, Unsent};
@@ -12,7 +13,7 @@ use crate::transport::messages::{LinkLost, Parcels, Unsent};
 pub type ServiceRecipients = (Recipient<Parcels>, Recipient<LinkLost>, Option<Recipient<Unsent>>);
 
 /// The recipients of each service of this node.
-pub struct Services(pub SortedMap<ParcelService, ServiceRecipients>);
+pub struct Services(pub BTreeMap<ParcelService, ServiceRecipients>);
 
 impl Services {
     pub(super) fn report_loss(&self, peer: &NodeId) {

@@ -24,7 +24,7 @@
 mod reports;
 mod requests;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -34,7 +34,6 @@ use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::parcel::ParcelService;
@@ -117,8 +116,8 @@ pub struct ActorHost {
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
     // The outgoing messages, batched until the current dispatch ends.
-    turns: SortedMap<usize, Vec<NewTurn>>,
-    payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
+    turns: BTreeMap<usize, Vec<NewTurn>>,
+    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
     reports: EventReporter,
     recipients: Recipients,
@@ -136,8 +135,8 @@ impl ActorHost {
             alive: DropTracker::default(),
             idle_waiters: Vec::new(),
             is_flush_sent: false,
-            turns: SortedMap::new(),
-            payloads: SortedMap::new(),
+            turns: BTreeMap::new(),
+            payloads: BTreeMap::new(),
             nudges: Vec::new(),
             reports: EventReporter::default(),
             recipients,

@@ -1,6 +1,7 @@
 //! Runs the handlers of a [`Turn`], each as an attempt with its hooks, middleware, timeout and span.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use meshwork_protocol::durable::{
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::ChunkPosition;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::turns::MessageOutcome;
 use tokio::sync::watch;
 use tracing::Instrument;
@@ -31,7 +31,7 @@ tokio::task_local! {
 }
 
 /// The codec of each durable actor type of a node, by type name.
-pub type Codecs = SortedMap<Arc<str>, Arc<dyn Codec>>;
+pub type Codecs = BTreeMap<Arc<str>, Arc<dyn Codec>>;
 
 /// The codecs, handlers and settings needed to run turns.
 #[derive(Clone)]

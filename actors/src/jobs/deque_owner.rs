@@ -31,6 +31,7 @@
 
 mod requests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +52,6 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{
     Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
@@ -143,7 +143,7 @@ pub struct Setup {
     /// if the store sends no notifications.
     pub notices: Option<Notices>,
     /// The handlers that currently lack a database connection, or `None` if no handler needs one.
-    pub unconnected: Option<watch::Receiver<SortedSet<HandlerName>>>,
+    pub unconnected: Option<watch::Receiver<BTreeSet<HandlerName>>>,
 }
 
 /// The actor that accepts jobs and owns the deque, the node's local run queue.

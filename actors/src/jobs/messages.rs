@@ -5,6 +5,7 @@
 //! The capacity of the deque (the node's local run queue) is counted in units of space, one per
 //! job. An actor that looks for work reserves space, and releases any that it did not use.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -23,7 +24,6 @@ use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::executor::{ExecutorReport, FinishReceipt, Input, Serial};
 use meshwork_protocol::jobs::host_event::HostEvent;
 use meshwork_protocol::member::load::Load;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::{StoreResult, UnservedHandler};
 use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::stream::Offer;
@@ -453,7 +453,7 @@ pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
 /// tenant's current queueing delay.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ShedMessages(pub SortedMap<Tenant, Duration>);
+pub struct ShedMessages(pub BTreeMap<Tenant, Duration>);
 
 /// Asks `DequeOwner` which handlers are unserved: they have waiting jobs, but no live node runs
 /// them.

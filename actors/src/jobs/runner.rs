@@ -1,7 +1,7 @@
 //! The type-erased interface through which the executor looks up and runs job handlers.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,7 +10,6 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
-use meshwork_protocol::sorted::SortedMap;
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;
@@ -18,7 +17,7 @@ use crate::runtime::clock::unix_ms;
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
-pub struct Extensions(Arc<SortedMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+pub struct Extensions(Arc<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Extensions {
     /// Creates the extensions from `values`.
@@ -29,7 +28,7 @@ impl Extensions {
     /// Returns a copy that also contains `value`.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(&self, value: T) -> Self {
-        let mut values = SortedMap::clone(&self.0);
+        let mut values = BTreeMap::clone(&self.0);
         values.insert(TypeId::of::<T>(), Arc::new(value));
         Self(Arc::new(values))
     }
@@ -103,4 +102,4 @@ pub trait HandlerRunner: Send + Sync {
 }
 
 /// The handlers of a node, by name.
-pub type Handlers = SortedMap<HandlerName, Arc<dyn HandlerRunner>>;
+pub type Handlers = BTreeMap<HandlerName, Arc<dyn HandlerRunner>>;

@@ -18,7 +18,7 @@
 //! - [`Reports`] to the deque owner;
 //! - [`JobEvents`] to the result collector.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,7 +29,6 @@ use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
@@ -121,7 +120,7 @@ pub struct TenantExecutor {
     running: HashMap<Serial, HandlerControl>,
     /// The attempts that were withdrawn from their shard after their [`JobEvent::Started`]. If this
     /// node claims one again, the event is not repeated.
-    recalled: SortedSet<(JobId, u32)>,
+    recalled: BTreeSet<(JobId, u32)>,
     alive: DropTracker,
     /// The task that awaits the reply to the newest `Start`. Each such task waits for the one
     /// before it. Otherwise, the replies from one commit could be delivered out of order, and their
@@ -150,7 +149,7 @@ impl TenantExecutor {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
-            recalled: SortedSet::new(),
+            recalled: BTreeSet::new(),
             alive: DropTracker::default(),
             last_start: None,
             is_check_scheduled: false,

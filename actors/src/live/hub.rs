@@ -4,7 +4,7 @@
 //! [`Parcels`], [`Unsent`] and [`LinkLost`] from the courier and the relay. It sends [`Dispatch`] to both,
 //! finds its peers in the store, and reads the states of watched actors. If it dies, the node stops.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -18,7 +18,6 @@ use meshwork_protocol::live::frame::{HubFrame, LivePayload};
 use meshwork_protocol::live::hub::Input;
 use meshwork_protocol::live::reliable::ReliableHub;
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::inspect::actors::{ReadActors, ReadVersions};
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::{Leases, StoreError};
@@ -39,7 +38,7 @@ use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 pub const TEST_LEASE: &str = "TestMesh::drain";
 
 /// Lists the other live nodes.
-pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, SortedMap<NodeId, Generation>>>;
+pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeMap<NodeId, Generation>>>;
 
 /// Returns whether frames can travel between this process and the nodes.
 pub type HasRoute = Box<dyn Fn() -> LocalBoxFuture<'static, bool>>;
@@ -74,7 +73,7 @@ pub struct LiveHub {
     /// The caller of [`Live::close`].
     closer: Option<oneshot::Sender<()>>,
     /// The outgoing frames, batched until the current dispatch ends.
-    payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
+    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
     has_route: Option<HasRoute>,
     /// The value of [`ReliableHub::keeps_states`] that was last passed to `live`.
@@ -102,7 +101,7 @@ impl LiveHub {
             forwards: HashMap::new(),
             last_forward: 0,
             closer: None,
-            payloads: SortedMap::new(),
+            payloads: BTreeMap::new(),
             find_peers,
             has_route: None,
             keeps_states: false,
@@ -246,7 +245,7 @@ impl Actor for LiveHub {
 
 impl StreamHandler<CommandBatch> for LiveHub {
     fn handle(&mut self, CommandBatch(commands): CommandBatch, ctx: &mut Self::Context) {
-        let mut messages = SortedMap::<Subject, Vec<LivePayload>>::new();
+        let mut messages = BTreeMap::<Subject, Vec<LivePayload>>::new();
         let mut is_closing = false;
         for command in commands {
             match command {

@@ -3,12 +3,12 @@
 //!
 //! Followers of the same job share each read. The task is idle while no job is followed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use actix_rt::time::sleep_until;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::output::polls::{POLLED_JOBS_MAX, PollSchedule};
-use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::jobs::output::{
     ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds,
 };
@@ -52,7 +52,7 @@ impl OutputPoller {
         let (sender, commands) = mpsc::unbounded_channel();
         let task = PollerTask {
             store: store.clone(),
-            jobs: SortedMap::new(),
+            jobs: BTreeMap::new(),
             schedule: PollSchedule::default(),
             started: actix_rt::time::Instant::now(),
         };
@@ -97,7 +97,7 @@ impl OutputPoller {
 
 struct PollerTask {
     store: StoreHandle,
-    jobs: SortedMap<JobId, watch::Sender<Arc<PolledJob>>>,
+    jobs: BTreeMap<JobId, watch::Sender<Arc<PolledJob>>>,
     schedule: PollSchedule,
     started: actix_rt::time::Instant,
 }
@@ -130,7 +130,7 @@ impl PollerTask {
 
     /// Answers commands, and returns the jobs to poll now.
     async fn serve(&mut self, batch: Vec<PollerCommand>) -> Vec<JobId> {
-        let (mut jobs, mut reads) = (SortedSet::new(), SortedMap::<_, Vec<_>>::new());
+        let (mut jobs, mut reads) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
         let now = self.now();
         for command in batch {
             match command {
@@ -167,7 +167,7 @@ impl PollerTask {
         let mut jobs = self.schedule.take_polls(now);
         for check in checks {
             if let Some(found) = unless_fatal(self.store.call(check.clone()).await)? {
-                let changed = SortedSet::from_iter(self.schedule.checked(&check.jobs, &found));
+                let changed = BTreeSet::from_iter(self.schedule.checked(&check.jobs, &found));
                 for job in check.jobs.iter().filter(|job| !changed.contains(*job)) {
                     self.repeat_result(*job);
                 }

@@ -2,7 +2,7 @@
 
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::time::micros;
 use serde::{Deserialize, Serialize};
 

@@ -4,6 +4,8 @@
 //! read, and do not share a snapshot: a job that changes its status meanwhile may be missed or
 //! counted twice.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::durable::inspect::bounds::{ACTORS_PER_REQUEST, BYTES_PER_REQUEST};
 use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
@@ -11,7 +13,7 @@ use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings, Count};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
 use meshwork_protocol::overview::stuck;
-use meshwork_protocol::sorted::{OrderBy, SortedMap};
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, after};
 use meshwork_protocol::store::inspect::census::{
     CensusPart, LANES_MAX, Lane, ListLanes, ReadBasis, SampleArrivals, SampleJobs, Sampled,
@@ -143,8 +145,8 @@ pub(crate) async fn read_singletons(store: &StoreHandle) -> StoreResult<Vec<(Str
 }
 
 /// Counts the halted flows of each handler exactly, without reading other flows.
-pub(crate) async fn count_halted(store: &StoreHandle) -> StoreResult<SortedMap<HandlerName, u64>> {
-    let (mut lanes, mut halted) = (lanes(store).await?, SortedMap::new());
+pub(crate) async fn count_halted(store: &StoreHandle) -> StoreResult<BTreeMap<HandlerName, u64>> {
+    let (mut lanes, mut halted) = (lanes(store).await?, BTreeMap::new());
     lanes.retain(|lane| lane.has_later);
     for lanes in lanes.chunks(LANES_MAX).map(<[Lane]>::to_vec) {
         let scan =

@@ -1,8 +1,8 @@
 //! A bounded table of statistics, keyed by tenant or handler name.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
-use crate::sorted::SortedMap;
+use serde::{Deserialize, Serialize};
 
 /// The maximum number of tenants that get their own label in a node's metrics. The same maximum
 /// applies to handlers. A tenant has about 60 time series and a handler has about 25, so a node has
@@ -20,7 +20,7 @@ pub const OTHER: &str = "other";
 /// the life of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ByName<V>(SortedMap<String, V>);
+pub struct ByName<V>(BTreeMap<String, V>);
 
 impl<V: Default> ByName<V> {
     /// Returns the label under which `name` is counted. This is `name` itself, or `other` if `name`

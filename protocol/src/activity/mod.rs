@@ -6,6 +6,7 @@ mod by_name;
 mod histogram;
 mod pending;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,6 @@ pub use self::histogram::Histogram;
 pub use self::pending::PendingPeriods;
 use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
-use crate::sorted::SortedMap;
 
 /// Job counters and timings of one node, for one tenant or summed over several.
 #[doc(alias = "throughput")]
@@ -96,7 +96,7 @@ pub struct Runs {
 /// maximum size of a mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ByPeer(SortedMap<NodeId, u64>);
+pub struct ByPeer(BTreeMap<NodeId, u64>);
 
 impl ByPeer {
     /// Adds `n` to the counter of `peer`.

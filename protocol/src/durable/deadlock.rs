@@ -3,6 +3,7 @@
 //!
 //! The jobs can be on several nodes, so each job adds its call to a per-limit record in the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::JobRow;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
@@ -69,7 +69,7 @@ pub struct WaitingCall {
 /// limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct WaitingCalls {
-    calls: SortedSet<WaitingCall>,
+    calls: BTreeSet<WaitingCall>,
 }
 
 impl WaitingCalls {
@@ -112,8 +112,7 @@ impl WaitingCalls {
     pub fn confirm(&mut self, rows: &[JobRow]) {
         use JobState::{Failed, Queued, Running, Scheduled};
 
-        let jobs: SortedMap<_, _> =
-            rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
+        let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
             // Accept a lower attempt count too, because a step can reset the count during an
             // attempt.

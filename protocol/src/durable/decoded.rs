@@ -4,6 +4,7 @@
 mod tests;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -13,7 +14,6 @@ use super::bounds::STATE_BYTES_MAX;
 use super::fields::{Comparison, Observations, UnknownFields};
 use super::record::{StoredActor, Timers};
 use crate::job::encoding::phrases::CANNOT_ROUND_TRIP;
-use crate::sorted::SortedSet;
 
 /// The maximum size of a record with its unknown fields, chosen so that it fits into a parcel.
 const RECORD_BYTES_MAX: usize = 3 * STATE_BYTES_MAX;
@@ -90,7 +90,7 @@ impl Decoded {
         codec: &dyn Codec,
         stored: &StoredActor,
         seen: &Observations,
-    ) -> Result<SortedSet<String>, String> {
+    ) -> Result<BTreeSet<String>, String> {
         let recode = |json: &str| {
             codec.encode(&*codec.decode(stored.format, json, &Observations::default()).ok()?).ok()
         };

@@ -20,7 +20,7 @@ mod repeats;
 mod state_mismatch;
 mod turns;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +45,6 @@ use crate::jobs::notice::Notice;
 use crate::jobs::placement::KnownHandlers;
 use crate::jobs::polling::PollConfig;
 use crate::machine::Machine;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, Lookup, NextDue, Start};
@@ -79,9 +78,9 @@ pub struct HostConfig {
     /// The handlers that callers on this node are allowed to send jobs to.
     pub known: KnownHandlers,
     /// The handlers of messages, each with the name of its actors' type.
-    pub types: SortedMap<HandlerName, Arc<str>>,
+    pub types: BTreeMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
-    pub policies: SortedMap<HandlerName, RetryPolicy>,
+    pub policies: BTreeMap<HandlerName, RetryPolicy>,
     /// The limits that apply to this node alone.
     pub sharing: Sharing,
     /// The settings for polling the store.
@@ -107,7 +106,7 @@ pub struct Host {
     config: HostConfig,
     /// The message handlers that this node runs, and the names of their actor types.
     accepts: HandlerSet,
-    kinds: SortedSet<Arc<str>>,
+    kinds: BTreeSet<Arc<str>>,
     owner: Owner,
     is_leased: bool,
     is_draining: bool,
@@ -123,7 +122,7 @@ pub struct Host {
     next_number: u64,
 
     // The actors.
-    busy: SortedMap<StateKey, Box<Actor>>,
+    busy: BTreeMap<StateKey, Box<Actor>>,
     idle: Cache<CachedActor>,
     /// The busy actors that may be able to make progress. They advance once all inputs of a batch
     /// are handled.
@@ -132,7 +131,7 @@ pub struct Host {
     /// because an actor can send a message to itself, and its entry is then still being updated.
     to_wake: Vec<StateKey>,
     turn_slots: TurnSlots,
-    tasks: SortedMap<u64, StateKey>,
+    tasks: BTreeMap<u64, StateKey>,
     /// `suspects` holds the crash suspects that wait to start, each with the time it was queued.
     /// `last_suspect` is the one that started last, with its start time.
     suspects: VecDeque<(StateKey, Instant)>,
@@ -145,28 +144,28 @@ pub struct Host {
 
     // The calls.
     /// The callers that are handlers or singletons, each with whether it awaits a stored message.
-    handlers: SortedMap<u64, bool>,
-    call_units: (usize, SortedMap<Tenant, usize>),
+    handlers: BTreeMap<u64, bool>,
+    call_units: (usize, BTreeMap<Tenant, usize>),
     /// The forwarded calls, oldest first, each with its destination node.
-    relayed: SortedMap<u64, (NodeId, ActorCall)>,
+    relayed: BTreeMap<u64, (NodeId, ActorCall)>,
     /// The batches of calls being stored. The flag is set if the batch came from an actor's
     /// mailbox.
-    storing: SortedMap<u64, (Vec<ActorCall>, bool)>,
+    storing: BTreeMap<u64, (Vec<ActorCall>, bool)>,
     /// Caches, for each tenant, handler and queue, whether its messages are neither paused nor
     /// under a mesh-wide limit. Each entry has an expiry time.
-    clearances: SortedMap<(Tenant, HandlerQueue), (bool, Instant)>,
+    clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
     mesh: MeshView,
     /// The peers in backoff, which are sent no frames until the given time.
-    unlinked: SortedMap<NodeId, Instant>,
+    unlinked: BTreeMap<NodeId, Instant>,
     /// Until this time, a repeated call is treated as a possible cause of a recent crash.
     suspects_repeats_until: Instant,
     readers: Readers,
 
     // The store.
     intake: Intake,
-    lookups: StoreOutbox<SortedSet<JobId>>,
+    lookups: StoreOutbox<BTreeSet<JobId>>,
     opens: StoreOutbox<OpenTurn>,
     closes: StoreOutbox<Arc<CloseTurn>>,
     starts: StoreOutbox<Claim>,
@@ -198,24 +197,24 @@ impl Host {
             unix_ms: 0,
             next_number: rng.u64(1..1 << 62),
             rng,
-            busy: SortedMap::new(),
+            busy: BTreeMap::new(),
             idle: Cache::new(1),
             ready: VecDeque::new(),
             to_wake: Vec::new(),
             turn_slots: TurnSlots::new(config.sharing.clone()),
-            tasks: SortedMap::new(),
+            tasks: BTreeMap::new(),
             suspects: VecDeque::new(),
             last_suspect: None,
             sweep_at: None,
             overload: Overload::new(config.sharing.tenants.clone()),
             is_shedding: false,
-            handlers: SortedMap::new(),
+            handlers: BTreeMap::new(),
             call_units: Default::default(),
-            relayed: SortedMap::new(),
-            storing: SortedMap::new(),
-            clearances: SortedMap::new(),
+            relayed: BTreeMap::new(),
+            storing: BTreeMap::new(),
+            clearances: BTreeMap::new(),
             mesh: MeshView::alone(&owner.node, &config.here),
-            unlinked: SortedMap::new(),
+            unlinked: BTreeMap::new(),
             suspects_repeats_until: Instant::ZERO,
             readers: Readers::default(),
             intake: Intake::new(
@@ -457,7 +456,7 @@ impl Host {
             let waited = self.overload.refuses(self.now, &it.key.tenant, || true, || true)?;
             Some((it.key.tenant.clone(), waited))
         });
-        let late: SortedMap<_, _> = late.collect();
+        let late: BTreeMap<_, _> = late.collect();
         let was_shedding = std::mem::replace(&mut self.is_shedding, !late.is_empty());
         if was_shedding || self.is_shedding {
             self.effects.push_back(Effect::Shed(late));

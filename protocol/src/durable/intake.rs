@@ -4,6 +4,7 @@
 //! dispatcher. Its claims skip the handlers of ordinary jobs, so a backlog of jobs cannot delay
 //! messages.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,6 @@ use crate::jobs::deque::permits::PermitTracker;
 use crate::jobs::host_event::MeshView;
 use crate::jobs::notice::Notice;
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
@@ -41,7 +41,7 @@ pub(super) enum IntakeEffect {
 #[derive(Debug)]
 pub(super) struct Intake {
     /// The handlers of ordinary jobs.
-    pub(super) others: SortedSet<HandlerName>,
+    pub(super) others: BTreeSet<HandlerName>,
     weights: Arc<TenantOptionsMap>,
     poller: ClaimPoller,
     affinity: ReservedJobs,
@@ -53,7 +53,7 @@ pub(super) struct Intake {
     skipped: Option<ClaimFilter>,
     /// The nodes that were recently nudged about messages reserved for them, each with the time of
     /// the nudge.
-    nudged: SortedMap<NodeId, Instant>,
+    nudged: BTreeMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
     pub(super) effects: Vec<IntakeEffect>,
@@ -62,7 +62,7 @@ pub(super) struct Intake {
 impl Intake {
     pub(super) fn new(
         node: &NodeId,
-        others: SortedSet<HandlerName>,
+        others: BTreeSet<HandlerName>,
         weights: Arc<TenantOptionsMap>,
         (polling, affinity_wait): (PollConfig, Duration),
     ) -> Self {
@@ -79,7 +79,7 @@ impl Intake {
             permits: PermitTracker::default(),
             claim: None,
             skipped: None,
-            nudged: SortedMap::new(),
+            nudged: BTreeMap::new(),
             busy_until: Instant::ZERO,
             paused_until: None,
             effects: Vec::new(),

@@ -4,11 +4,11 @@
 //! to each peer covers them all. A peer that does not answer is asked again for a while, because it
 //! might be the only one with matching code.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::bounds::{PEER_BACKOFF, VERDICTS_MAX};
 use crate::id::NodeId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
@@ -26,8 +26,8 @@ struct Inquiry {
     /// When to ask the silent peers again. After `expires_at`, all peers are asked again.
     repeat_at: Instant,
     expires_at: Instant,
-    unanswered: SortedSet<NodeId>,
-    readers: SortedSet<NodeId>,
+    unanswered: BTreeSet<NodeId>,
+    readers: BTreeSet<NodeId>,
     waiting: Vec<StateKey>,
 }
 
@@ -39,12 +39,12 @@ impl Inquiry {
 
 /// The questions that this node has asked, by their number.
 #[derive(Debug, Default)]
-pub(super) struct Readers(SortedMap<u64, Inquiry>);
+pub(super) struct Readers(BTreeMap<u64, Inquiry>);
 
 impl Readers {
     /// Returns the peers that answered yes, or `None` if the question is pending, expired or not
     /// yet asked.
-    pub(super) fn of(&self, now: Instant, question: u64) -> Option<&SortedSet<NodeId>> {
+    pub(super) fn of(&self, now: Instant, question: u64) -> Option<&BTreeSet<NodeId>> {
         let is_valid = |it: &&Inquiry| it.is_settled(now) && now < it.expires_at;
         self.0.get(&question).filter(is_valid).map(|it| &it.readers)
     }
@@ -56,7 +56,7 @@ impl Readers {
         question: u64,
         key: &StateKey,
         peers: Vec<NodeId>,
-    ) -> SortedSet<NodeId> {
+    ) -> BTreeSet<NodeId> {
         if self.0.len() >= VERDICTS_MAX {
             self.0.retain(|_, it| !it.waiting.is_empty());
         }
@@ -70,9 +70,9 @@ impl Readers {
                 inquiry.deadline = deadline;
             }
             (inquiry.unanswered, inquiry.expires_at) =
-                (SortedSet::from_iter(peers), now + READERS_TTL);
+                (BTreeSet::from_iter(peers), now + READERS_TTL);
         } else if now < inquiry.repeat_at {
-            return SortedSet::new();
+            return BTreeSet::new();
         }
         inquiry.repeat_at = now + PEER_BACKOFF;
         inquiry.unanswered.clone()
@@ -122,7 +122,7 @@ mod tests {
         let key = StateKey { tenant: Tenant::default_tenant(), key: "a/b".into() };
         let ask =
             |it: &mut Readers, ms| it.ask(at_ms(ms), 1, &key, vec![node("new"), node("old")]).len();
-        let count = |it: &Readers, ms| it.of(at_ms(ms), 1).map(SortedSet::len);
+        let count = |it: &Readers, ms| it.of(at_ms(ms), 1).map(BTreeSet::len);
         let mut it = Readers::default();
         assert_eq!([ask(&mut it, 0), ask(&mut it, 1)], [2, 0]);
         it.answered(1, node("old"), false);

@@ -1,5 +1,6 @@
 //! The stored form of an actor, its address and its timers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use super::fields::ShelvedFields;
 use crate::id::{JobId, NodeId};
 use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::NewJob;
 use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 
@@ -53,8 +53,8 @@ pub struct StoredActor {
     #[serde(default, skip_serializing_if = "Timers::is_empty")]
     pub timers: Timers,
     /// The names of the fields in `state` that its last writer did not know.
-    #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
-    pub unknown: SortedSet<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unknown: BTreeSet<String>,
     /// The field names, including aliases, that the last writer's structs accepted. A struct is
     /// listed only if it did not write all of its names. Older code uses the lists to detect a
     /// renamed field.
@@ -117,7 +117,7 @@ impl TimerEntry {
 /// An actor's timers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Timers(pub SortedMap<String, TimerEntry>);
+pub struct Timers(pub BTreeMap<String, TimerEntry>);
 
 impl Timers {
     /// Returns `true` if there is no timer.
@@ -135,7 +135,7 @@ impl Timers {
     /// Keeps the timers whose jobs the store [has listed](crate::store::actors::turns::OpenedTurn::timers).
     pub fn keep_live(&mut self, jobs: &[JobId]) {
         if jobs.len() < LISTED_TIMERS_MAX {
-            let live: SortedSet<_> =
+            let live: BTreeSet<_> =
                 jobs.iter().flat_map(|id| [*id, message_of_timer(*id)]).collect();
             self.0.retain(|_, timer| live.contains(&timer.message()));
         }

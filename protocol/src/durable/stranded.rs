@@ -5,18 +5,17 @@
 //! reply to that start was lost. Once two audits have found such a claim untracked, the claim's
 //! attempt can be interrupted at any time. The host must then no longer run the message.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::job::Claim;
 use crate::jobs::bounds::ORPHANS_MAX;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Stranded {
     /// The claims that the last audit found untracked, each with the time when that was first
     /// noticed.
-    missed: SortedMap<Claim, Instant>,
+    missed: BTreeMap<Claim, Instant>,
     /// The most recently abandoned claims. They are remembered because a delayed reply can still
     /// contain a claim that the store has since ended.
     given_up: VecDeque<Claim>,

@@ -7,7 +7,7 @@
 //! The limits of tenants, handlers and queues count turns separately from jobs. Otherwise jobs that
 //! call an actor could use up a limit that the actor needs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::bounds::TURNS_MAX;
@@ -15,7 +15,6 @@ use crate::fair::{ClaimFilter, NodeGates, Sharing};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
 use crate::job::queue::HandlerQueue;
-use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
@@ -41,17 +40,17 @@ pub(super) struct TurnSlots {
     sharing: Sharing,
     gates: NodeGates,
     taken: usize,
-    by_tenant: SortedMap<Tenant, usize>,
-    by_kind: SortedMap<(Tenant, Arc<str>), usize>,
+    by_tenant: BTreeMap<Tenant, usize>,
+    by_kind: BTreeMap<(Tenant, Arc<str>), usize>,
     /// The actors waiting for a turn slot. The flag is set if the actor holds a claim.
-    waiting: SortedMap<TurnLane, VecDeque<(StateKey, bool)>>,
+    waiting: BTreeMap<TurnLane, VecDeque<(StateKey, bool)>>,
     /// The lane that got the last turn slot. Lanes are served round-robin.
     last: Option<TurnLane>,
     /// Whether a turn slot or a rate token has become free since the lanes were last examined.
     may_grant: bool,
 }
 
-fn count<K: Ord + Clone>(counts: &mut SortedMap<K, usize>, key: &K, change: isize) {
+fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, change: isize) {
     match counts.get(key).unwrap_or(&0).saturating_add_signed(change) {
         0 => counts.remove(key),
         count => counts.insert(key.clone(), count),
@@ -196,7 +195,7 @@ impl TurnSlots {
 
     /// Returns the tenants, handlers and queues that a claim must skip. `types` maps each handler
     /// to its actor type.
-    pub(super) fn exclusions(&self, types: &SortedMap<HandlerName, Arc<str>>) -> ClaimFilter {
+    pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> ClaimFilter {
         let mut except = ClaimFilter::default();
         let tenants = self.by_tenant.iter().filter(|(_, taken)| **taken * 2 >= TENANT_TURNS_MAX);
         except.tenants.extend(tenants.map(|(tenant, _)| tenant.clone()));

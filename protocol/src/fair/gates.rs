@@ -10,6 +10,7 @@
 //!
 //! The deque can also *defer* a tenant in favour of others, which has the effect of a closed gate.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,20 +20,19 @@ use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::job::queue::{HandlerQueue, QueueSet};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
 /// The pairs of tenant and handler whose jobs are currently not allowed to start.
-pub type BlockedKinds = SortedSet<(Tenant, HandlerName)>;
+pub type BlockedKinds = BTreeSet<(Tenant, HandlerName)>;
 
 /// The conditions of a node's claim: which jobs to skip, for example because of a per-node limit,
 /// and how to weight tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimFilter {
     /// The tenants to skip.
-    pub tenants: SortedSet<Tenant>,
+    pub tenants: BTreeSet<Tenant>,
     /// The handlers to skip.
-    pub handlers: SortedSet<HandlerName>,
+    pub handlers: BTreeSet<HandlerName>,
     /// The queues to skip.
     pub queues: QueueSet,
     /// The pairs of tenant and handler to skip.
@@ -50,9 +50,9 @@ pub struct ClaimFilter {
     /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs that it
     /// cannot take itself. The set lists the exceptions: the claim leaves no permits to the jobs of
     /// these lanes.
-    pub yields_except: Option<SortedSet<HandlerQueue>>,
+    pub yields_except: Option<BTreeSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
-    pub chunked: SortedSet<HandlerName>,
+    pub chunked: BTreeSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<TenantOptionsMap>,
 }
@@ -83,7 +83,7 @@ pub struct NodeGates {
     queues: GatesOf<Option<QueueName>>,
     /// The tenants that are deferred in favour of others. Each value is the highest priority among
     /// the tenant's jobs that may be waiting in the store.
-    deferred: SortedMap<Tenant, Option<i16>>,
+    deferred: BTreeMap<Tenant, Option<i16>>,
     /// The highest priority of the waiting jobs of tenants whose deferral has ended.
     resumed: Option<i16>,
 }
@@ -361,12 +361,12 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
 /// The gates of all tenants, all handlers or all queues.
 #[derive(Clone, Debug)]
 struct GatesOf<K> {
-    gates: SortedMap<K, Gate>,
-    closed: SortedSet<K>,
+    gates: BTreeMap<K, Gate>,
+    closed: BTreeSet<K>,
     /// The gates with an empty bucket, ordered by the time of their next token.
-    opening: SortedSet<(Instant, K)>,
+    opening: BTreeSet<(Instant, K)>,
     /// The open, idle gates, ordered by when their bucket is full and they can be dropped.
-    filling: SortedSet<(Instant, K)>,
+    filling: BTreeSet<(Instant, K)>,
     /// The gates that have opened or closed.
     toggled: Vec<K>,
     /// The gates that have opened while jobs waited for them.
@@ -376,10 +376,10 @@ struct GatesOf<K> {
 impl<K> Default for GatesOf<K> {
     fn default() -> Self {
         Self {
-            gates: SortedMap::new(),
-            closed: SortedSet::new(),
-            opening: SortedSet::new(),
-            filling: SortedSet::new(),
+            gates: BTreeMap::new(),
+            closed: BTreeSet::new(),
+            opening: BTreeSet::new(),
+            filling: BTreeSet::new(),
             toggled: Vec::new(),
             opened: Vec::new(),
         }

@@ -8,9 +8,8 @@
 //! Source: Metwally, Agrawal, El Abbadi, *Efficient computation of frequent and top-k elements in
 //! data streams* (ICDT 2005).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use crate::sorted::SortedMap;
 
 /// The maximum number of tenants whose usage is reported individually, so that the table stays
 /// readable.
@@ -65,15 +64,15 @@ impl Usage {
 pub struct Ledger<K> {
     /// Each tenant's rank and usage. The rank is the tenant's busy time plus the rank of the row
     /// that it evicted.
-    rows: SortedMap<K, (Duration, Usage)>,
+    rows: BTreeMap<K, (Duration, Usage)>,
     others: Usage,
     /// For each tenant in `rows`, the total duration of its polls that stalled their thread.
-    stalls: SortedMap<K, Duration>,
+    stalls: BTreeMap<K, Duration>,
 }
 
 impl<K> Default for Ledger<K> {
     fn default() -> Self {
-        Self { rows: SortedMap::new(), others: Usage::default(), stalls: SortedMap::new() }
+        Self { rows: BTreeMap::new(), others: Usage::default(), stalls: BTreeMap::new() }
     }
 }
 

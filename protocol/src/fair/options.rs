@@ -1,11 +1,11 @@
 //! User-facing options for tenants and handlers: weights, concurrency limits, rate limits and load
 //! shedding.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounds::TENANT_WEIGHT_MAX;
 use crate::id::{HandlerName, QueueName, Tenant};
-use crate::sorted::SortedMap;
 
 /// The maximum period of a per-node rate limit.
 const RATE_PERIOD_MAX: Duration = Duration::from_secs(3_600);
@@ -207,16 +207,16 @@ pub struct Sharing {
     /// The options of the tenants.
     pub tenants: TenantOptionsMap,
     /// The limits of handlers that have any.
-    pub handlers: SortedMap<HandlerName, Limits>,
+    pub handlers: BTreeMap<HandlerName, Limits>,
     /// The number of slots that each capped queue may use. `None` is the default queue.
-    pub queues: SortedMap<Option<QueueName>, u32>,
+    pub queues: BTreeMap<Option<QueueName>, u32>,
 }
 
 /// The options of every tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TenantOptionsMap {
     /// The tenants that have options of their own.
-    pub named: SortedMap<Tenant, TenantOptions>,
+    pub named: BTreeMap<Tenant, TenantOptions>,
     /// The options for every other tenant.
     pub others: TenantOptions,
 }

@@ -6,12 +6,12 @@
 //!
 //! Source: Nichols, Jacobson, *Controlling queue delay* (ACM Queue, 2012).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounds::GATES_MAX;
 use super::options::TenantOptionsMap;
 use crate::id::Tenant;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long a tenant's queueing delay must stay above its limit before new jobs are rejected. A
@@ -23,7 +23,7 @@ const OVERLOAD_WINDOW: Duration = Duration::from_millis(100);
 pub struct Overload {
     tenants: TenantOptionsMap,
     /// Holds at most [`GATES_MAX`] tenants. The jobs of further tenants are not rejected.
-    late: SortedMap<Tenant, LatePeriod>,
+    late: BTreeMap<Tenant, LatePeriod>,
     swept_at: Instant,
 }
 
@@ -40,7 +40,7 @@ struct LatePeriod {
 impl Overload {
     /// Creates a tracker with no overloaded tenants.
     pub fn new(tenants: TenantOptionsMap) -> Self {
-        Self { tenants, late: SortedMap::new(), swept_at: Instant::ZERO }
+        Self { tenants, late: BTreeMap::new(), swept_at: Instant::ZERO }
     }
 
     /// Records that a job starts after a queueing delay of `waited`.

@@ -12,11 +12,10 @@
 //! An idle tenant does not accumulate a balance. When no tenant has work, all debts are cleared,
 //! because nobody is waiting for them to be repaid.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::bounds::{TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
-use crate::sorted::SortedMap;
 
 /// The maximum scheduling debt of a tenant. A tenant that blocks its thread for a minute is then
 /// not locked out for minutes.
@@ -26,7 +25,7 @@ const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct RoundRobin<K> {
     quantum_ns: i64,
-    accounts: SortedMap<K, DeficitAccount>,
+    accounts: BTreeMap<K, DeficitAccount>,
     /// The newly active tenants with a positive balance.
     newcomers: VecDeque<K>,
     /// The tenants that have already run and have a positive balance.
@@ -56,7 +55,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
     pub fn new(quantum: Duration) -> Self {
         Self {
             quantum_ns: ns(quantum.clamp(Duration::from_micros(1), Duration::from_secs(1))),
-            accounts: SortedMap::new(),
+            accounts: BTreeMap::new(),
             newcomers: VecDeque::new(),
             rotation: VecDeque::new(),
             spent: VecDeque::new(),
@@ -431,7 +430,7 @@ mod tests {
             steps in prop::collection::vec((0usize..6, 1u64..2_000, any::<bool>()), 1..400),
         ) {
             let mut round = RoundRobin::new(QUANTUM);
-            let mut busy = SortedMap::new();
+            let mut busy = BTreeMap::new();
             for (tenant, took, is_more) in steps {
                 round.ready(&tenant, 1);
                 busy.entry(tenant).or_insert(0);

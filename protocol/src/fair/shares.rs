@@ -25,12 +25,11 @@
 //!
 //! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::bounds::{BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 use crate::id::{JobId, Tenant};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::time::ewma::ewma;
 
@@ -58,7 +57,7 @@ const KEPT_ONE_IN: usize = 8;
 /// The accounts of the tenants that are active on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Shares {
-    accounts: SortedMap<Tenant, SlotAccount>,
+    accounts: BTreeMap<Tenant, SlotAccount>,
     index: AccountIndex,
     runs: HashMap<JobId, ChargedJob>,
     /// The position of the tenant that was served last, plus a share of the time unused since.
@@ -175,9 +174,9 @@ impl SlotAccount {
 /// Totals and sorted sets over the accounts, so that starting a job never has to scan all accounts.
 #[derive(Clone, Debug, Default)]
 struct AccountIndex {
-    stored: SortedSet<Tenant>,
-    awaited: SortedSet<(i128, Tenant)>,
-    idle: SortedSet<(Instant, Tenant)>,
+    stored: BTreeSet<Tenant>,
+    awaited: BTreeSet<(i128, Tenant)>,
+    idle: BTreeSet<(Instant, Tenant)>,
     busy_weight: usize,
     long_jobs: usize,
     needing_room: usize,
@@ -186,11 +185,7 @@ struct AccountIndex {
 
 impl AccountIndex {
     fn replace(&mut self, tenant: &Tenant, old: Option<&SlotAccount>, new: Option<&SlotAccount>) {
-        fn rekey<K: Ord>(
-            set: &mut SortedSet<(K, Tenant)>,
-            of: &Tenant,
-            [old, new]: [Option<K>; 2],
-        ) {
+        fn rekey<K: Ord>(set: &mut BTreeSet<(K, Tenant)>, of: &Tenant, [old, new]: [Option<K>; 2]) {
             if old != new {
                 if let Some(key) = old {
                     set.remove(&(key, of.clone()));
@@ -435,7 +430,7 @@ impl Shares {
     }
 
     fn charge_running(&mut self) {
-        let mut due = SortedMap::<Tenant, Duration>::new();
+        let mut due = BTreeMap::<Tenant, Duration>::new();
         for run in self.runs.values_mut() {
             let elapsed = self.now.saturating_since(run.since);
             if elapsed > TENANT_ADVANCE_MAX {

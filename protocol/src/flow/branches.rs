@@ -3,13 +3,13 @@
 //! A signal answers only one wait. Waits for the same signals therefore form a *line*, in the order
 //! in which the handler reached them. Only the first wait, the *head*, polls for a new signal.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
 use crate::job::encoding::Suspension;
-use crate::sorted::SortedMap;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
@@ -93,7 +93,7 @@ pub(super) struct Branch {
 }
 
 /// The first wait of each line, keyed by the signals that the line waits for.
-type Heads<'a> = SortedMap<&'a [MailSource], &'a Branch>;
+type Heads<'a> = BTreeMap<&'a [MailSource], &'a Branch>;
 
 impl Branch {
     fn is_in_line(&self) -> bool {
@@ -141,7 +141,7 @@ impl Branch {
 /// A handler's active steps. Times are relative to the start of the attempt's first step.
 #[derive(Debug)]
 pub struct Branches {
-    pub(super) all: SortedMap<Arc<str>, Branch>,
+    pub(super) all: BTreeMap<Arc<str>, Branch>,
     /// When the handler last reached or left a step.
     moved_at: Instant,
     moves: u64,
@@ -154,7 +154,7 @@ pub struct Branches {
 impl Branches {
     pub(super) fn new() -> Self {
         Self {
-            all: SortedMap::new(),
+            all: BTreeMap::new(),
             moved_at: Instant::ZERO,
             moves: 0,
             has_advanced: false,

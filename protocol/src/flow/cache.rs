@@ -3,13 +3,13 @@
 //!
 //! The cache holds only data read from the store, never an attempt's own writes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
 use crate::job::ClaimedJob;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StepRecord;
 use crate::store::flows::resume::{FlowChanges, ResumeFlow};
 use crate::store::flows::runs::StoredFlow;
@@ -35,7 +35,7 @@ pub struct KnownFlow {
     /// The flow, with all its steps.
     pub flow: StoredFlow,
     /// The names of the flow's [quiet](crate::store::flows::resume) waits.
-    pub quiet: SortedSet<Arc<str>>,
+    pub quiet: BTreeSet<Arc<str>>,
     token: Option<FencingToken>,
     now_ms: u64,
 }
@@ -62,7 +62,7 @@ impl KnownFlow {
                 let deadline = *left + Duration::from_millis(earlier.now_ms);
                 *left = deadline.saturating_sub(Duration::from_millis(now_ms));
             }
-            let positions: SortedMap<_, _> =
+            let positions: BTreeMap<_, _> =
                 steps.iter().map(|it| it.name.clone()).zip(0_usize..).collect();
             self.quiet = earlier.quiet;
             for step in flow.steps {
@@ -105,9 +105,9 @@ struct CachedFlow {
 /// Entries also expire, because a flow can finish on another node without this node noticing.
 #[derive(Debug, Default)]
 pub struct FlowCache {
-    entries: SortedMap<JobId, CachedFlow>,
-    by_last_used: SortedMap<u64, JobId>,
-    by_expiry: SortedSet<(u64, JobId)>,
+    entries: BTreeMap<JobId, CachedFlow>,
+    by_last_used: BTreeMap<u64, JobId>,
+    by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
 }
 

@@ -11,7 +11,7 @@ mod obstacles;
 mod requests;
 pub(super) mod tries;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,6 @@ use super::notes::{Note, NoteHistory, StepFailure, UnsentNotes, WorkTime, is_int
 use super::undecodable::is_deadline;
 use crate::job::Claim;
 use crate::job::encoding::MailKind;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};
 use crate::store::flows::resume::FlowEventTimes;
 use crate::store::flows::runs::StoredFlow;
@@ -175,20 +174,20 @@ pub struct Journal {
     pub has_renewed: bool,
     /// Tracks the step at which the attempt fails, for operators.
     pub failed_steps: FailedStepTracker,
-    steps: SortedMap<Arc<str>, JournalEntry>,
+    steps: BTreeMap<Arc<str>, JournalEntry>,
     history: NoteHistory,
     /// The ranks of the results and failures that have not been replayed.
-    unreplayed: SortedSet<u64>,
+    unreplayed: BTreeSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
     /// The waits that the handler has reached in this attempt, without getting their answers.
-    unseen: SortedSet<Arc<str>>,
+    unseen: BTreeSet<Arc<str>>,
     /// The names of the steps that limit how long nodes pass the flow to each other. Nodes that
     /// could not decode the flow have stored these steps.
     undecodable_deadlines: Vec<Arc<str>>,
     unsent: UnsentNotes,
     /// The names that the handler has asked for.
-    asked: SortedSet<Arc<str>>,
+    asked: BTreeSet<Arc<str>>,
     /// The failures after which the handler has requested no further step.
     last_failures: Vec<(Arc<str>, FailedWork)>,
     /// The waits whose signals no node has decoded, each with its answer.
@@ -222,17 +221,17 @@ impl Journal {
             deadline_ms: None,
             has_renewed: false,
             failed_steps: FailedStepTracker::default(),
-            steps: SortedMap::new(),
+            steps: BTreeMap::new(),
             unreplayed: failures()
                 .map(|it| it.rank)
                 .chain(history.ranks.values().copied())
                 .collect(),
             frontier: failures().map(|it| it.position).max(),
             is_behind: false,
-            unseen: SortedSet::new(),
+            unseen: BTreeSet::new(),
             undecodable_deadlines: Vec::new(),
             unsent: UnsentNotes::after(&flow.steps, &history),
-            asked: SortedSet::new(),
+            asked: BTreeSet::new(),
             last_failures: Vec::new(),
             malformed: Vec::new(),
             lasting_notes: 0,

@@ -4,13 +4,12 @@
 //! then end in the order in which their events happened. The events are delivered at their original
 //! intervals, or sooner if the handler is idle.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::HIDDEN_GRACE;
 use crate::id::JobId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::store::flows::resume::{FlowEventTimes, ReadEvents};
 use crate::time::Instant;
@@ -33,7 +32,7 @@ pub(super) struct Expected {
 /// The events whose times have to be read from the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventTimesQuery {
-    sources: SortedSet<MailSource>,
+    sources: BTreeSet<MailSource>,
     steps: Vec<Arc<str>>,
 }
 
@@ -49,8 +48,8 @@ impl EventTimesQuery {
 /// it has no event.
 #[derive(Debug, Default)]
 pub(super) struct MissedEvents {
-    arrivals: SortedMap<MailSource, VecDeque<Moment>>,
-    deadlines: SortedMap<Arc<str>, Option<Moment>>,
+    arrivals: BTreeMap<MailSource, VecDeque<Moment>>,
+    deadlines: BTreeMap<Arc<str>, Option<Moment>>,
     /// The wall-clock time of the latest delivered event, and when it was delivered.
     latest: Option<(u64, Instant)>,
 }

@@ -4,14 +4,14 @@
 //! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
 //! A flow whose steps succeed one after another stores none.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::retries::{StoredBackoff, is_backoff};
 use crate::job::Claim;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::{SaveStep, StepRecord, StepValue};
 
 /// The name prefix of the steps that hold notes. A handler cannot use such a name, because it
@@ -130,25 +130,25 @@ pub(super) struct StoredFailure {
 #[derive(Debug, Default)]
 pub(super) struct NoteHistory {
     /// The position of each result in the replay order.
-    pub(super) ranks: SortedMap<Arc<str>, u64>,
-    pub(super) failures: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
-    pub(super) malformed: SortedMap<Arc<str>, Arc<str>>,
+    pub(super) ranks: BTreeMap<Arc<str>, u64>,
+    pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
+    pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
     /// Maps each step with an observed failure to the step that the handler started next.
-    pub(super) followers: SortedMap<Arc<str>, Arc<str>>,
+    pub(super) followers: BTreeMap<Arc<str>, Arc<str>>,
     /// For each enclosing step, the first position at which its nested steps are stored.
-    pub(super) enclosures: SortedMap<Arc<str>, usize>,
-    pub(super) rejected: SortedSet<Arc<str>>,
+    pub(super) enclosures: BTreeMap<Arc<str>, usize>,
+    pub(super) rejected: BTreeSet<Arc<str>>,
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
-    pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
+    pub(super) unfinished: BTreeMap<Arc<str>, Vec<usize>>,
     /// The undoable steps whose latest try began, but stored neither a result
     /// nor a failure.
-    pub(super) interrupted: SortedSet<Arc<str>>,
+    pub(super) interrupted: BTreeSet<Arc<str>>,
     /// The latest backoff of each step that has had one.
-    pub(super) backoffs: SortedMap<Arc<str>, StoredBackoff>,
+    pub(super) backoffs: BTreeMap<Arc<str>, StoredBackoff>,
     /// The failures with which the flow died or halted. They are not replayed, but users
     /// still see them in the list of steps until those steps have run again.
-    reopened: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
+    reopened: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
     /// Whether the notes include [`Note::Declared`].
     is_declared: bool,
     /// A step of a `JobContext` that has more than one result or failure. A handler can request a

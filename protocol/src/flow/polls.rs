@@ -6,11 +6,11 @@
 //!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
 //!   meanwhile, it wakes by itself when the poll is due.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::cache::KnownFlow;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -28,16 +28,16 @@ pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 #[derive(Debug, Default)]
 pub struct WaitPolls {
     /// All stored, unanswered waits that the handler has not reached yet.
-    open: SortedMap<Arc<str>, StepRecord>,
+    open: BTreeMap<Arc<str>, StepRecord>,
     /// The *quiet* waits in `open`: those for which an earlier attempt found nothing ready.
-    quiet: SortedMap<Arc<str>, StepRecord>,
+    quiet: BTreeMap<Arc<str>, StepRecord>,
     /// The mailbox sources of the waits in `quiet`, except those for which a hint has arrived
     /// since.
-    unready: SortedSet<u32>,
+    unready: BTreeSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
-    children: SortedMap<u32, Instant>,
+    children: BTreeMap<u32, Instant>,
     /// For each wait whose first poll is postponed, the digest of one of its mailbox sources.
-    postponed: SortedMap<Arc<str>, u32>,
+    postponed: BTreeMap<Arc<str>, u32>,
     needs_hold: bool,
 }
 

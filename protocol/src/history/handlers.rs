@@ -1,12 +1,12 @@
 //! Sums the figures of each handler over a period.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::rollup::{Figures, OutcomeCounts, Rollup};
 use super::selection::HistoryFilter;
-use crate::sorted::SortedMap;
 use crate::time::micros;
 
 #[derive(Debug, Serialize)]
@@ -44,7 +44,7 @@ impl HandlerFigures {
 /// Returns each handler's figures, sorted by name, for one queue or for all queues.
 pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<HandlerFigures> {
     let selection = HistoryFilter { queue, handler: None };
-    let mut sums = SortedMap::<&str, (Figures, OutcomeCounts)>::new();
+    let mut sums = BTreeMap::<&str, (Figures, OutcomeCounts)>::new();
     for rollup in rollups {
         for (handler, _, figures) in selection.of(rollup) {
             sums.entry(handler).or_default().0.add(figures);

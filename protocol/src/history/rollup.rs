@@ -1,5 +1,6 @@
 //! The figures of the whole mesh for one interval, and how a node's figures are added to them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
-use crate::sorted::SortedMap;
 use crate::time::micros;
 
 /// The number of name pairs, such as a handler and a queue, that get their own row in a
@@ -32,7 +32,7 @@ const WRITERS_MAX: usize = 128;
 /// the table has twice as many values, any new handler is counted under `OTHER` too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct HandlerTable<T>(SortedMap<String, SortedMap<String, T>>);
+pub struct HandlerTable<T>(BTreeMap<String, BTreeMap<String, T>>);
 
 impl<T: Default> HandlerTable<T> {
     /// Changes a value, which is added if it is missing.
@@ -66,7 +66,7 @@ impl<T: Default> HandlerTable<T> {
     }
 
     pub(super) fn pairs(&self) -> usize {
-        self.0.values().map(SortedMap::len).sum()
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     /// Iterates over the handlers, names and values.
@@ -264,7 +264,7 @@ impl Rollup {
     }
 
     fn raise_peaks(&mut self, counted: &HandlerTable<Figures>) {
-        let mut sums = SortedMap::<_, u64>::new();
+        let mut sums = BTreeMap::<_, u64>::new();
         for (handler, queue, figures) in counted.iter().filter(|it| it.2.due > 0) {
             for names in [("", ""), ("", queue), (handler, ""), (handler, queue)] {
                 *sums.entry(names).or_default() += figures.due;

@@ -1,10 +1,12 @@
 //! Finds the handlers that have become much slower on a node, and when that began.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::rollup::{Rollup, RunTotals};
 use crate::activity::OTHER;
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 
 /// The smallest slowdown factor that is reported. Load alone can double a run time.
 const FACTOR_MIN: f64 = 3.0;
@@ -31,7 +33,7 @@ pub(super) struct Slowdown {
 
 /// Lists the slowdowns of the handlers that are `wanted`, worst first.
 pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Vec<Slowdown> {
-    let (mut of_nodes, mut of_handlers) = (SortedMap::new(), SortedMap::new());
+    let (mut of_nodes, mut of_handlers) = (BTreeMap::new(), BTreeMap::new());
     let idle = || vec![RunTotals::default(); rollups.len()];
     for (nth, rollup) in rollups.iter().enumerate() {
         for (handler, node, work) in rollup.nodes.iter().filter(|it| it.0 != OTHER && wanted(it.0))

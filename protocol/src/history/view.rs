@@ -1,5 +1,7 @@
 //! Turns the rollups of a period into the data series that charts display.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
 
 use super::handlers::{HandlerFigures, by_handler};
@@ -7,7 +9,7 @@ use super::period::Period;
 use super::rollup::{Mark, MarkKind, Rollup, RunTotals};
 use super::selection::{HistoryFilter, HistoryPoint};
 use super::slowdown::{Slowdown, slowdowns};
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 
 /// The maximum number of nodes in a chart. More lines would be hard to distinguish.
 const NODES_MAX: usize = 6;
@@ -21,8 +23,8 @@ pub struct History {
     nodes: Vec<NodeLine>,
     marks: Vec<Mark>,
     slowdowns: Vec<Slowdown>,
-    queues: SortedSet<String>,
-    handlers: SortedSet<String>,
+    queues: BTreeSet<String>,
+    handlers: BTreeSet<String>,
     by_handler: Vec<HandlerFigures>,
 }
 
@@ -36,7 +38,7 @@ impl History {
     /// Builds the history from `rollups`, one for each of the period's [starts](Period::starts).
     pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &HistoryFilter) -> Self {
         let all = || rollups.iter().flat_map(Rollup::names);
-        let selected: SortedSet<_> =
+        let selected: BTreeSet<_> =
             all().filter(|it| selection.admits(*it)).map(|it| it.0).collect();
         let mut marks: Vec<_> = rollups.iter().flat_map(|it| it.marks.clone()).collect();
         marks.order_by_key(|mark| mark.at_ms);
@@ -59,8 +61,8 @@ impl History {
 
 /// Returns the chart lines of the nodes whose most recent mean run time is highest, sorted by node
 /// name.
-fn slowest_nodes(rollups: &[Rollup], handlers: &SortedSet<&str>) -> Vec<NodeLine> {
-    let mut nodes = SortedMap::new();
+fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine> {
+    let mut nodes = BTreeMap::new();
     for (nth, rollup) in rollups.iter().enumerate() {
         for (_, node, work) in rollup.nodes.iter().filter(|it| handlers.contains(it.0)) {
             nodes.entry(node).or_insert_with(|| vec![RunTotals::default(); rollups.len()])[nth]

@@ -1,5 +1,6 @@
 //! The set of handlers that a node runs, and the digest that identifies this set to other nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,7 +11,6 @@ use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 use crate::job::defaults::HandlerDefaults;
 use crate::job::queue::{HandlerQueue, QueueSet, queue_name};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of handlers on one node. A claim has to check the jobs of each handler.
 /// Gossip is unaffected, because it carries only a digest.
@@ -42,11 +42,11 @@ pub struct TooManyHandlers(pub usize);
 /// The handlers that a node runs, at most [`HANDLERS_MAX`], and the queues in which it runs them. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandlerSet {
-    names: Arc<SortedSet<HandlerName>>,
+    names: Arc<BTreeSet<HandlerName>>,
     /// Empty if the node serves every queue.
     queues: Arc<QueueSet>,
     /// Each handler's defaults. Present only in a node's own set, and not part of the digest.
-    defaults: Arc<SortedMap<HandlerName, HandlerDefaults>>,
+    defaults: Arc<BTreeMap<HandlerName, HandlerDefaults>>,
     digest: HandlersDigest,
 }
 
@@ -56,7 +56,7 @@ impl HandlerSet {
     /// # Errors
     /// Returns [`TooManyHandlers`] if there are more than [`HANDLERS_MAX`].
     pub fn new(names: impl IntoIterator<Item = HandlerName>) -> Result<Self, TooManyHandlers> {
-        let names: SortedSet<HandlerName> = names.into_iter().collect();
+        let names: BTreeSet<HandlerName> = names.into_iter().collect();
         if names.len() > HANDLERS_MAX {
             return Err(TooManyHandlers(names.len()));
         }
@@ -108,7 +108,7 @@ impl HandlerSet {
 
     /// Sets the handlers' default options, which the node writes to the store when it registers.
     #[must_use]
-    pub fn with_defaults(self, defaults: SortedMap<HandlerName, HandlerDefaults>) -> Self {
+    pub fn with_defaults(self, defaults: BTreeMap<HandlerName, HandlerDefaults>) -> Self {
         Self { defaults: defaults.into(), ..self }
     }
 
@@ -147,7 +147,7 @@ impl HandlerSet {
     }
 }
 
-fn digest_of(names: &SortedSet<HandlerName>, queues: &QueueSet) -> HandlersDigest {
+fn digest_of(names: &BTreeSet<HandlerName>, queues: &QueueSet) -> HandlersDigest {
     if names.is_empty() {
         return HandlersDigest(0);
     }
@@ -189,7 +189,7 @@ mod tests {
             set(&["a"]).in_queues(queues.iter().map(|queue| queue.parse().ok()).collect())
         };
         let sets = [only(&[]), only(&["b"]), only(&["b", "c"]), set(&["a", "b"])];
-        assert_eq!(sets.iter().map(HandlerSet::digest).collect::<SortedSet<_>>().len(), 4);
+        assert_eq!(sets.iter().map(HandlerSet::digest).collect::<BTreeSet<_>>().len(), 4);
         assert_eq!(sets[0], set(&["a"]));
         let covered = |by: usize| [0, 1, 2].map(|of| sets[by].serves_queues_of(&sets[of]));
         assert_eq!([0, 1, 2].map(covered), [[true; 3], [false, true, false], [false, true, true]]);

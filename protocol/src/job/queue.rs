@@ -1,15 +1,16 @@
 //! Types that identify queues, and pairs of a handler and a queue.
 
+use std::collections::BTreeSet;
+
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
-use crate::sorted::SortedSet;
 
 /// The maximum number of queues that a node can be restricted to, or set a cap for. A claim
 /// compares a job's queue with each of them.
 pub const NODE_QUEUES_MAX: usize = 256;
 
 /// A set of queues. As in [`Terms::queue`](crate::job::Terms::queue), `None` is the default queue.
-pub type QueueSet = SortedSet<Option<QueueName>>;
+pub type QueueSet = BTreeSet<Option<QueueName>>;
 
 /// Maps the default queue to `None`, as [`Terms::queue`](crate::job::Terms::queue) requires.
 pub fn unless_default(queue: QueueName) -> Option<QueueName> {

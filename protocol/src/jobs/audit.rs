@@ -6,9 +6,10 @@
 //! be due to requests in flight, so [`Orphans`](super::lease::Orphans) repairs only those that
 //! persist.
 
+use std::collections::BTreeSet;
+
 use crate::id::Generation;
 use crate::job::Claim;
-use crate::sorted::SortedSet;
 use crate::store::{Holdings, RunningClaim};
 use crate::time::Instant;
 
@@ -21,7 +22,7 @@ pub struct Audit {
     /// When the listing was requested.
     pub(super) sent_at: Instant,
     /// All claims in the listing.
-    pub(super) listed: SortedSet<Claim>,
+    pub(super) listed: BTreeSet<Claim>,
     /// The unstarted claims that the node does not hold.
     pub(super) forgotten: Vec<Claim>,
     /// The running claims that the node does not hold.
@@ -49,7 +50,7 @@ impl Audit {
 
     /// Removes the claims that the node holds from the audit's differences. `starting_since` is the
     /// time of an unanswered store request that may have started further jobs.
-    pub(crate) fn confirm(&mut self, held: &SortedSet<Claim>, starting_since: Option<Instant>) {
+    pub(crate) fn confirm(&mut self, held: &BTreeSet<Claim>, starting_since: Option<Instant>) {
         self.forgotten.retain(|claim| !held.contains(claim));
         self.stranded.retain(|running| !held.contains(&running.claim));
         self.starting_since = self.starting_since.into_iter().chain(starting_since).min();

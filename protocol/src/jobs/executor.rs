@@ -40,7 +40,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +64,6 @@ use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
 use crate::routing::peers::Peers;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::fair_queue::sole_tenant;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
@@ -82,7 +81,7 @@ pub struct ExecutorConfig {
     /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
     /// The retry policy of each handler that can run on this node.
-    pub policies: SortedMap<HandlerName, RetryPolicy>,
+    pub policies: BTreeMap<HandlerName, RetryPolicy>,
 }
 
 #[derive(Debug)]
@@ -149,7 +148,7 @@ enum JobPhase {
 #[derive(Debug)]
 pub struct Executor {
     config: ExecutorConfig,
-    jobs: SortedMap<Serial, TrackedJob>,
+    jobs: BTreeMap<Serial, TrackedJob>,
     next_serial: u64,
     /// The unstarted jobs, oldest first. Jobs wait here because the first one is a crash suspect,
     /// waits for a suspect, or is on its last attempt. A chunk is represented by its first job.
@@ -199,7 +198,7 @@ impl Executor {
             shards: Shards::new(config.shards),
             held_up: BlockedKinds::new(),
             config,
-            jobs: SortedMap::new(),
+            jobs: BTreeMap::new(),
             next_serial: 0,
             waiting: VecDeque::new(),
             deferred_until: None,
@@ -311,7 +310,7 @@ impl Executor {
     /// Updates an audit: confirms the claims that this executor holds, and records the running
     /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
-        let held: SortedSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
+        let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
         audit.confirm(&held, None);
         let runs =
             |held: &&TrackedJob| matches!(held.phase, JobPhase::Running { is_disowned: false, .. });
@@ -1180,7 +1179,7 @@ impl Executor {
         if !self.contention.is_shared(now) {
             return vec![jobs];
         }
-        let mut groups = SortedMap::<_, Vec<_>>::new();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for serial in jobs {
             let Some(held) = self.jobs.get(&serial) else { continue };
             let tenant = &held.job.spec.tenant;
@@ -1208,7 +1207,7 @@ impl Executor {
                 *since = now.min(*since);
             }
         }
-        let mut by_generation = SortedMap::<Generation, Vec<Serial>>::new();
+        let mut by_generation = BTreeMap::<Generation, Vec<Serial>>::new();
         for serial in starts {
             let Some(held) = self.jobs.get(&serial) else { continue };
             by_generation.entry(held.generation).or_default().push(serial);

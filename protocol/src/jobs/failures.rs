@@ -1,11 +1,11 @@
 //! Decides which dead jobs and halted flows are logged one by one, and which in a summary.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
 use crate::job::encoding::Halted;
-use crate::sorted::SortedMap;
 
 /// The time between two summaries.
 pub const SUMMARY_PERIOD: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ pub struct JobFailure {
 
 /// Counts the failures of the current period. It holds at most two entries per handler.
 #[derive(Debug, Default)]
-pub struct FloodFilter(SortedMap<(FailureKind, HandlerName), (u64, JobFailure)>);
+pub struct FloodFilter(BTreeMap<(FailureKind, HandlerName), (u64, JobFailure)>);
 
 impl FloodFilter {
     /// Counts `failure`. Returns `true` if it is to be logged now, and `false` if the period's

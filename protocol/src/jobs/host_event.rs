@@ -1,6 +1,7 @@
 //! The events that the dispatcher forwards to the host of durable actors. The host itself claims
 //! and runs the actors' messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::notice::Notice;
@@ -11,7 +12,6 @@ use crate::job::handlers::HandlerSet;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::routing::peers::Peers;
 use crate::routing::router::Router;
-use crate::sorted::SortedMap;
 use crate::wire::nudge::Nudge;
 
 /// A node's view of the other members.
@@ -28,7 +28,7 @@ impl MeshView {
     pub fn alone(me: &NodeId, here: &HandlerSet) -> Self {
         let peers = Peers::new(me.clone(), here.clone(), []);
         let router = Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), Arc::new(peers)));
-        Self { router, roles: Roles::new(me.clone(), here, &SortedMap::new()) }
+        Self { router, roles: Roles::new(me.clone(), here, &BTreeMap::new()) }
     }
 }
 

@@ -13,9 +13,10 @@
 //! Source: Choudhury, Hahne, *Dynamic queue length thresholds for shared-memory packet switches*
 //! (IEEE/ACM Transactions on Networking, 1998).
 
+use std::collections::BTreeMap;
+
 use super::bounds::{INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 use crate::id::Tenant;
-use crate::sorted::SortedMap;
 
 /// The part of the insert capacity that large batches cannot use. It is enough for the minimum
 /// shares of 16 tenants.
@@ -31,7 +32,7 @@ pub(super) struct Inserts {
     total: usize,
     /// The total size of the jobs' arguments.
     bytes: usize,
-    by_tenant: SortedMap<Tenant, usize>,
+    by_tenant: BTreeMap<Tenant, usize>,
 }
 
 impl Inserts {

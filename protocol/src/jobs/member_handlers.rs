@@ -5,13 +5,13 @@
 //! as having no handlers. A node that might be unable to run a job is therefore never given it,
 //! offered it or notified of it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::routing::peers::Peers;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::HandlerQueue;
 use crate::time::Instant;
 
@@ -23,10 +23,10 @@ const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 pub struct MemberHandlers {
     me: NodeId,
     here: HandlerSet,
-    others: SortedMap<NodeId, HandlersDigest>,
-    sets: SortedMap<HandlersDigest, HandlerSet>,
+    others: BTreeMap<NodeId, HandlersDigest>,
+    sets: BTreeMap<HandlersDigest, HandlerSet>,
     /// When to read each unknown set, or `None` while its read is in flight.
-    reads: SortedMap<HandlersDigest, Option<Instant>>,
+    reads: BTreeMap<HandlersDigest, Option<Instant>>,
 }
 
 impl MemberHandlers {
@@ -34,14 +34,14 @@ impl MemberHandlers {
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
         let sets = sets.into_iter().map(|set| (set.digest(), set)).collect();
-        Self { me, here, others: SortedMap::new(), sets, reads: SortedMap::new() }
+        Self { me, here, others: BTreeMap::new(), sets, reads: BTreeMap::new() }
     }
 
     /// Replaces the present peers and their handler digests, and drops unused sets. Returns `true`
     /// if anything changed.
-    pub fn set_others(&mut self, now: Instant, others: SortedMap<NodeId, HandlersDigest>) -> bool {
+    pub fn set_others(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) -> bool {
         let changed = self.others != others;
-        let present: SortedSet<HandlersDigest> = others.values().copied().collect();
+        let present: BTreeSet<HandlersDigest> = others.values().copied().collect();
         let here = self.here.digest();
         self.sets
             .retain(|digest, set| set.is_empty() || *digest == here || present.contains(digest));
@@ -80,7 +80,7 @@ impl MemberHandlers {
     }
 
     /// Returns the digests of the handler sets of all present members, including this node.
-    pub fn digests(&self) -> SortedSet<HandlersDigest> {
+    pub fn digests(&self) -> BTreeSet<HandlersDigest> {
         self.others.values().copied().chain([self.here.digest()]).collect()
     }
 
@@ -136,10 +136,10 @@ mod tests {
         assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));
         let digests = [("b", &xy), ("c", &y), ("d", &xy), ("e", &handlers(&[]))];
-        let digests: SortedMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
+        let digests: BTreeMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
         assert!(it.set_others(at_ms(0), digests.clone()) && !it.set_others(at_ms(0), digests));
         let reads = [it.next_read(at_ms(0)), it.next_read(at_ms(0)), it.next_read(at_ms(0))];
-        let unknown: SortedSet<_> = reads.into_iter().flatten().collect();
+        let unknown: BTreeSet<_> = reads.into_iter().flatten().collect();
         assert_eq!(unknown, [xy.digest(), y.digest()].into(), "each once");
         assert_eq!(it.others(&job("y")).count(), 0);
         it.read(at_ms(1), xy.digest(), Some(xy.clone()));

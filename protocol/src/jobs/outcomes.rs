@@ -26,7 +26,7 @@ mod recent;
 mod tests;
 mod watches;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use self::early::EarlyLookups;
@@ -39,7 +39,6 @@ use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::machine::Machine;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 use crate::wire::hint::Hint;
@@ -180,7 +179,7 @@ pub struct Outcomes {
     is_lookup_in_flight: bool,
     /// The callers that came after the lookup in flight was sent.
     late: HashSet<WaiterId>,
-    to_notify: SortedMap<NodeId, Vec<JobId>>,
+    to_notify: BTreeMap<NodeId, Vec<JobId>>,
     notify_at: Option<Instant>,
     effects: VecDeque<Effect>,
 }
@@ -223,7 +222,7 @@ impl Outcomes {
             unawaited: VecDeque::new(),
             is_lookup_in_flight: false,
             late: HashSet::new(),
-            to_notify: SortedMap::new(),
+            to_notify: BTreeMap::new(),
             notify_at: None,
             effects: VecDeque::new(),
         }
@@ -370,7 +369,7 @@ impl Outcomes {
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
-        let nodes: SortedSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
+        let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
         let tell = nodes.into_iter().map(|node| Effect::NotifyCancelled { node });
         self.effects.extend(tell);
     }

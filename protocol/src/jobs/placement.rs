@@ -9,6 +9,7 @@
 //!
 //! `inserts.rs` limits how many admitted jobs may be waiting for the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,6 @@ use crate::job::JobSpec;
 use crate::job::handlers::HandlerSet;
 use crate::jobs::inserts::Inserts;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The maximum total number of prerequisites in one batch. It allows a batch of the maximum size to
 /// form a chain, with a last job that waits for all the others.
@@ -36,7 +36,7 @@ pub enum RunsAt {
 }
 
 /// The handlers whose jobs this node accepts.
-pub type KnownHandlers = SortedMap<HandlerName, RunsAt>;
+pub type KnownHandlers = BTreeMap<HandlerName, RunsAt>;
 
 /// The reason for rejecting a batch. None of its jobs is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,9 +102,9 @@ pub struct JobPlacement {
     me: NodeId,
     handlers: KnownHandlers,
     /// The handlers of this node's durable actors.
-    hosted: SortedSet<HandlerName>,
+    hosted: BTreeSet<HandlerName>,
     /// The tenants whose messages to durable actors wait too long, each with its current delay.
-    late_messages: SortedMap<Tenant, Duration>,
+    late_messages: BTreeMap<Tenant, Duration>,
     ring: Arc<HashRing>,
     runners: MemberHandlers,
     rng: fastrand::Rng,
@@ -123,8 +123,8 @@ impl JobPlacement {
             runners: MemberHandlers::new(me.clone(), here),
             me,
             handlers,
-            hosted: SortedSet::new(),
-            late_messages: SortedMap::new(),
+            hosted: BTreeSet::new(),
+            late_messages: BTreeMap::new(),
             rng: fastrand::Rng::with_seed(seed),
             inserts: Inserts::default(),
             is_leaving: false,
@@ -137,12 +137,12 @@ impl JobPlacement {
     }
 
     /// Sets the tenants whose messages to actors are rejected, each with how long its messages wait.
-    pub fn shed_messages(&mut self, late: SortedMap<Tenant, Duration>) {
+    pub fn shed_messages(&mut self, late: BTreeMap<Tenant, Duration>) {
         self.late_messages = late;
     }
 
     /// Sets the handlers of this node's durable actors.
-    pub fn set_hosted(&mut self, handlers: SortedSet<HandlerName>) {
+    pub fn set_hosted(&mut self, handlers: BTreeSet<HandlerName>) {
         self.hosted = handlers;
     }
 
@@ -201,7 +201,7 @@ impl JobPlacement {
         if !self.inserts.has_room_for(specs.iter().map(|spec| bytes(spec)).sum()) {
             return Err(EnqueueRefusal::Busy(self.inserts.total()));
         }
-        let mut by_tenant = SortedMap::<&Tenant, (usize, bool)>::new();
+        let mut by_tenant = BTreeMap::<&Tenant, (usize, bool)>::new();
         for spec in &specs {
             let (jobs, needs_slot) = by_tenant.entry(&spec.tenant).or_default();
             *jobs += 1;
@@ -330,7 +330,7 @@ mod tests {
         it.set_ring(Arc::clone(&ring));
         let both: &[&str] = &["digest", "archive"];
         set_peers(&mut it, &[("b", both), ("c", &["digest"]), ("d", &["archive"])]);
-        let (mut of_digest, mut of_archive) = (SortedSet::new(), SortedSet::new());
+        let (mut of_digest, mut of_archive) = (BTreeSet::new(), BTreeSet::new());
         for key in (0..50).map(|n| n.to_string()) {
             let owner = ring.owner_among(&key, |id| *id != node("d")).unwrap().clone();
             assert_eq!(it.place(&keyed(&key)), owner);
@@ -355,7 +355,7 @@ mod tests {
             &[("b", &["archive"]), ("c", &["archive", "x"]), ("d", &["digest"])];
         set_peers(&mut it, others);
         let places: Vec<NodeId> = (0..20).map(|_| it.place(&archive)).collect();
-        assert_eq!(places.iter().cloned().collect::<SortedSet<_>>(), [node("b"), node("c")].into());
+        assert_eq!(places.iter().cloned().collect::<BTreeSet<_>>(), [node("b"), node("c")].into());
         let mut again = placement(7);
         assert_eq!(again.place(&archive), node("a"));
         set_peers(&mut again, others);

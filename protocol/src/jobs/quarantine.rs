@@ -22,14 +22,13 @@
 //! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
 //! is alone or partitioned therefore keeps running all jobs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::obstacle::ExcludedJobs;
 use crate::job::{ClaimedJob, JobSpec};
 use crate::routing::peers::Peers;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::time::backoff::backoff;
 use crate::wire::survey::{AttemptTally, JobScope, Survey};
@@ -126,7 +125,7 @@ struct Trial {
     own: AttemptTally,
     last_failure: Instant,
     consecutive_successes: u32,
-    reports: SortedMap<NodeId, (Instant, AttemptTally)>,
+    reports: BTreeMap<NodeId, (Instant, AttemptTally)>,
     asks: u32,
     ask_at: Instant,
     diversion: Option<Diversion>,
@@ -146,11 +145,11 @@ struct Diversion {
 #[derive(Debug, Default)]
 pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
-    history: SortedMap<HandlerName, VecDeque<AttemptSample>>,
-    trials: SortedMap<JobScope, Trial>,
+    history: BTreeMap<HandlerName, VecDeque<AttemptSample>>,
+    trials: BTreeMap<JobScope, Trial>,
     /// For each scope whose jobs failed about as often on the peers, the earliest time for another
     /// trial.
-    cooldowns: SortedMap<JobScope, Instant>,
+    cooldowns: BTreeMap<JobScope, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -318,7 +317,7 @@ impl Quarantine {
             window.filter(|it| it.has_failed && !it.is_settled).collect();
         let count = match scope.tenant {
             Some(_) => failures.len(),
-            None => failures.iter().map(|it| &it.tenant).collect::<SortedSet<_>>().len(),
+            None => failures.iter().map(|it| &it.tenant).collect::<BTreeSet<_>>().len(),
         };
         let Some(first) = failures.last().filter(|_| count >= TRIAL_FAILURES) else { return };
         let trial = Trial {
@@ -326,7 +325,7 @@ impl Quarantine {
             own: self.tally(&scope, first.at),
             last_failure: now,
             consecutive_successes: 0,
-            reports: SortedMap::new(),
+            reports: BTreeMap::new(),
             asks: 0,
             ask_at: now,
             diversion: None,

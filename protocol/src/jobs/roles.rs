@@ -16,11 +16,12 @@
 //! peer for the first two roles, because that peer's crash would go unnoticed for most of a lease
 //! term.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::id::NodeId;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::member::links::Links;
 use crate::member::{Member, MemberState};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,14 +40,14 @@ impl PeerProfile {
         me: &NodeId,
         members: impl IntoIterator<Item = &'a Member>,
         links: &Links,
-    ) -> SortedMap<NodeId, Self> {
+    ) -> BTreeMap<NodeId, Self> {
         let others = members.into_iter().filter(|it| it.id != *me && it.is_present());
         let peer = |it: &Member| Self {
             handlers: it.handlers,
             is_suspect: it.state == MemberState::Suspect,
             is_linked: true,
         };
-        let mut all: SortedMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
+        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
         for (node, it) in links.unlinked() {
             all.insert(
                 node.clone(),
@@ -65,16 +66,16 @@ pub struct Roles {
     has_handlers: bool,
     mesh_peers: usize,
     /// The other members of each group, in the order of their names.
-    groups: SortedMap<HandlersDigest, Vec<NodeId>>,
-    unlinked: SortedSet<NodeId>,
+    groups: BTreeMap<HandlersDigest, Vec<NodeId>>,
+    unlinked: BTreeSet<NodeId>,
     is_poller: bool,
     is_first: bool,
 }
 
 impl Roles {
     /// Returns the roles of the node `me`, which runs the handlers `here`.
-    pub fn new(me: NodeId, here: &HandlerSet, others: &SortedMap<NodeId, PeerProfile>) -> Self {
-        let mut groups = SortedMap::<_, Vec<NodeId>>::new();
+    pub fn new(me: NodeId, here: &HandlerSet, others: &BTreeMap<NodeId, PeerProfile>) -> Self {
+        let mut groups = BTreeMap::<_, Vec<NodeId>>::new();
         for (node, peer) in others {
             groups.entry(peer.handlers).or_default().push(node.clone());
         }
@@ -104,7 +105,7 @@ impl Roles {
     }
 
     /// Returns the members that this node reaches only through the store.
-    pub fn unlinked(&self) -> &SortedSet<NodeId> {
+    pub fn unlinked(&self) -> &BTreeSet<NodeId> {
         &self.unlinked
     }
 

@@ -3,9 +3,10 @@
 //! Subscribers free updates on their own threads, so the hub only counts the bytes that it adds. It
 //! measures the backlogs when that count exceeds the budget.
 
+use std::collections::BTreeMap;
+
 use super::effect::SubjectUpdate;
 use super::frame::LivePayload;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The maximum size of the unread updates of one node or client. A small container can hold it.
@@ -32,7 +33,7 @@ impl UnreadBudget {
     /// which spares the subscribers that keep up.
     pub fn evict(&mut self, backlogs: &[(Instant, usize)]) -> Vec<usize> {
         self.0 = backlogs.iter().map(|(_, bytes)| bytes).sum();
-        let mut by_age: SortedMap<_, _> = backlogs
+        let mut by_age: BTreeMap<_, _> = backlogs
             .iter()
             .enumerate()
             .map(|(index, &(since, bytes))| ((since, index), bytes))

@@ -5,7 +5,7 @@
 //! drops frames until both ends know each other. The receiver therefore acknowledges frames with
 //! *receipts*, and the sender resends the frames that get none.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::bounds::{TERM, TICK, WINDOW_BYTES};
@@ -13,7 +13,6 @@ use super::effect::{Effect, Effects};
 use super::frame::{FrameReceipt, HubFrame, LivePayload, NumberedFrame};
 use super::subject::Subject;
 use crate::id::NodeId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -84,7 +83,7 @@ impl Outgoing {
 #[derive(Debug)]
 struct Incoming {
     handled: FrameReceipt,
-    waiting: SortedMap<u64, NumberedFrame>,
+    waiting: BTreeMap<u64, NumberedFrame>,
     bytes: usize,
     receipt_at: Option<Instant>,
     is_relayed: bool,
@@ -129,7 +128,7 @@ pub(super) struct PeerChannel {
     handled: Option<FrameReceipt>,
     /// For each subject, the frame number of an `Unsubscribe` that the peer is not yet known to
     /// have handled.
-    unsubscribed: SortedMap<Subject, u64>,
+    unsubscribed: BTreeMap<Subject, u64>,
     active_at: Instant,
 }
 
@@ -141,7 +140,7 @@ impl PeerChannel {
             outgoing: Outgoing::default(),
             incoming: Vec::new(),
             handled: None,
-            unsubscribed: SortedMap::new(),
+            unsubscribed: BTreeMap::new(),
             active_at: now,
         }
     }
@@ -235,7 +234,7 @@ impl PeerChannel {
             let handled = FrameReceipt { sequence, count: 0 };
             self.incoming.push(Incoming {
                 handled,
-                waiting: SortedMap::new(),
+                waiting: BTreeMap::new(),
                 bytes: 0,
                 receipt_at: None,
                 is_relayed: false,

@@ -4,12 +4,13 @@
 //! through this node told to use another node. A client's next messages therefore cannot overtake
 //! its earlier ones.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::bounds::{FLUSH_WAIT, RELEASE_WAIT};
 use super::directory::PeerListing;
 use super::effect::{Effect, Effects};
 use super::frame::HubFrame;
 use crate::id::{Generation, NodeId};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The base of the numbers in the `Probe` frames that a stopping hub sends. An ordinary probe
@@ -29,13 +30,13 @@ pub(super) struct Closing {
     phase: ClosingPhase,
     until: Instant,
     /// The subscribers that were sent their final positions.
-    flushed: SortedSet<NodeId>,
+    flushed: BTreeSet<NodeId>,
     /// The probe that each peer has yet to confirm.
-    awaited: SortedMap<NodeId, u64>,
+    awaited: BTreeMap<NodeId, u64>,
     last_probe: u64,
     /// The clients that must be told to use another node, each with the numbers of the messages
     /// that this node has refused to publish.
-    clients: SortedMap<NodeId, Vec<u64>>,
+    clients: BTreeMap<NodeId, Vec<u64>>,
 }
 
 impl Closing {
@@ -44,8 +45,8 @@ impl Closing {
             generation,
             phase: ClosingPhase::Flushing,
             until: now + FLUSH_WAIT,
-            flushed: SortedSet::new(),
-            awaited: SortedMap::new(),
+            flushed: BTreeSet::new(),
+            awaited: BTreeMap::new(),
             last_probe: FINAL_PROBES,
             clients: clients.into_iter().map(|it| (it, Vec::new())).collect(),
         }

@@ -5,12 +5,12 @@
 //! each subscriber a `Hello`. Both write before they read, so at least one of the two finds the
 //! other.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::bounds::{RENEW_EVERY, TERM};
 use super::effect::{Effect, Effects};
 use crate::id::{Generation, NodeId};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// How often the nodes and subscribers are read from the store while the last listing may be
@@ -21,31 +21,31 @@ const RELIST_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct PeerListing {
     /// The nodes that hold a lease.
-    pub nodes: SortedMap<NodeId, Generation>,
+    pub nodes: BTreeMap<NodeId, Generation>,
     /// The nodes and clients that subscribe to topics or actors.
-    pub subscribers: SortedSet<NodeId>,
+    pub subscribers: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     /// The nodes that this process believes to be live. The view lags behind the store.
-    pub(super) view: SortedMap<NodeId, Generation>,
+    pub(super) view: BTreeMap<NodeId, Generation>,
     /// Whether the last store request added this process to the list of subscribers.
     is_entered: bool,
     /// The nodes with a lease. `None` until a request that adds this process to the list of
     /// subscribers has ended.
-    leased: Option<SortedMap<NodeId, Generation>>,
+    leased: Option<BTreeMap<NodeId, Generation>>,
     /// The nodes that have sent this process a `Hello` since the last store request began.
-    greeters: SortedMap<NodeId, Generation>,
+    greeters: BTreeMap<NodeId, Generation>,
     /// The nodes that have sent a `Goodbye`, each with its generation and the time at which its
     /// entry expires.
-    departed: SortedMap<NodeId, (Generation, Instant)>,
+    departed: BTreeMap<NodeId, (Generation, Instant)>,
     requested_at: Option<Instant>,
     is_listing: bool,
     has_failed: bool,
 }
 
-fn merge(nodes: &mut SortedMap<NodeId, Generation>, more: &SortedMap<NodeId, Generation>) {
+fn merge(nodes: &mut BTreeMap<NodeId, Generation>, more: &BTreeMap<NodeId, Generation>) {
     for (node, generation) in more {
         let known = nodes.entry(node.clone()).or_insert(*generation);
         *known = (*known).max(*generation);
@@ -65,7 +65,7 @@ impl Directory {
         self.leased.is_some()
     }
 
-    pub(super) fn nodes(&self) -> SortedMap<NodeId, Generation> {
+    pub(super) fn nodes(&self) -> BTreeMap<NodeId, Generation> {
         let mut nodes = self.leased.clone().unwrap_or_default();
         merge(&mut nodes, &self.greeters);
         if self.leased.is_none() || self.has_failed {

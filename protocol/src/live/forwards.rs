@@ -1,13 +1,13 @@
 //! Forwards a client's messages to a node for publishing, because subscribers register only with
 //! nodes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long a client waits for a node to publish its message. An unread parcel is returned to its
@@ -26,9 +26,9 @@ struct Forward {
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
-    unsent: SortedMap<u64, Forward>,
+    unsent: BTreeMap<u64, Forward>,
     /// The messages that `via` has not answered, each with its deadline.
-    sent: SortedMap<u64, (Forward, Instant)>,
+    sent: BTreeMap<u64, (Forward, Instant)>,
     /// The node that gets all messages until it stops. Using one node keeps the messages in order.
     via: Option<NodeId>,
     /// Whether to choose another node once `sent` is empty.
@@ -61,7 +61,7 @@ impl Forwards {
     pub(super) fn send(
         &mut self,
         now: Instant,
-        live: &SortedMap<NodeId, Generation>,
+        live: &BTreeMap<NodeId, Generation>,
         effects: &mut Effects,
     ) {
         let is_overdue = self.sent.values().next().is_some_and(|(_, until)| *until <= now);
@@ -78,7 +78,10 @@ impl Forwards {
             self.via = live.keys().nth(self.choices % live.len().max(1)).cloned();
         }
         let Some(node) = &self.via else {
-            let failed = self.unsent.take_if(|_, it| it.queued_at + CLIENT_LAG <= now);
+            let failed = self
+                .unsent
+                .extract_if(.., |_, it| it.queued_at + CLIENT_LAG <= now)
+                .collect::<Vec<_>>();
             return effects
                 .extend(failed.into_iter().map(|(number, _)| Effect::Forwarded(number, false)));
         };

@@ -1,13 +1,13 @@
 //! When a node starts, asks the existing subscribers to register their subscriptions with that
 //! node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::directory::PeerListing;
 use super::effect::{Effect, Effects};
 use super::frame::HubFrame;
 use crate::id::{Generation, NodeId};
-use crate::sorted::SortedSet;
 use crate::time::Instant;
 use crate::wire::hint::is_client;
 
@@ -18,7 +18,7 @@ pub(super) const GREETING_WAIT: Duration = Duration::from_secs(20);
 pub(super) struct Greeting {
     until: Instant,
     /// The subscribers that have not answered, or `None` until the store has listed them.
-    awaited: Option<SortedSet<NodeId>>,
+    awaited: Option<BTreeSet<NodeId>>,
 }
 
 impl Greeting {
@@ -57,6 +57,6 @@ impl Greeting {
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        self.until <= now || self.awaited.as_ref().is_some_and(SortedSet::is_empty)
+        self.until <= now || self.awaited.as_ref().is_some_and(BTreeSet::is_empty)
     }
 }

@@ -1,5 +1,7 @@
 //! [`Hub`], the state machine for all subscriptions of one process.
 
+use std::collections::BTreeMap;
+
 use super::bounds::TICK;
 use super::closing::Closing;
 use super::directory::{Directory, PeerListing};
@@ -13,7 +15,6 @@ use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
-use crate::sorted::SortedMap;
 use crate::store::actors::state::State;
 use crate::time::Instant;
 
@@ -41,7 +42,7 @@ pub enum Input {
     /// The answer to [`Effect::ReadVersions`]. It is empty if the store has failed.
     Versions(Vec<i64>),
     /// The answer to [`Effect::FindPeers`].
-    Peers(SortedMap<NodeId, Generation>),
+    Peers(BTreeMap<NodeId, Generation>),
     /// The answer to [`Effect::Read`]. It is empty if the store has failed.
     Read(Vec<State>),
     /// This process is stopping, and no longer subscribes or publishes on any topic.
@@ -61,7 +62,7 @@ pub struct Hub {
     greeting: Option<Greeting>,
     closing: Option<Closing>,
     /// When each client has last published through this node.
-    clients: SortedMap<NodeId, Instant>,
+    clients: BTreeMap<NodeId, Instant>,
     is_finding_peers: bool,
     tick_at: Option<Instant>,
     effects: Effects,
@@ -79,7 +80,7 @@ impl Hub {
             generation: Generation(0),
             greeting: None,
             closing: None,
-            clients: SortedMap::new(),
+            clients: BTreeMap::new(),
             is_finding_peers: false,
             tick_at: None,
             effects: Effects::new(),

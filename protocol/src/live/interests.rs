@@ -1,6 +1,6 @@
 //! The subscriber's side: registers subjects with every node, renews them and detects gaps.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::bounds::{FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
@@ -8,7 +8,6 @@ use super::effect::{Effect, Effects, SubjectUpdate};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// How long a new subscription waits for every node to confirm it. It is long enough for a poll
@@ -29,18 +28,18 @@ struct ReceiveState {
 struct Starting {
     since: Instant,
     /// The nodes that have not confirmed the subscription, or `None` until it is sent.
-    awaited: Option<SortedSet<NodeId>>,
+    awaited: Option<BTreeSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Interests {
-    subjects: SortedMap<Subject, SortedMap<NodeId, ReceiveState>>,
-    starting: SortedMap<Subject, Starting>,
+    subjects: BTreeMap<Subject, BTreeMap<NodeId, ReceiveState>>,
+    starting: BTreeMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
-    peers: SortedMap<NodeId, (Generation, Instant)>,
+    peers: BTreeMap<NodeId, (Generation, Instant)>,
     /// The nodes that failed to confirm a subscription in time, and have sent nothing since. New
     /// subscriptions do not wait for these nodes.
-    unresponsive: SortedSet<NodeId>,
+    unresponsive: BTreeSet<NodeId>,
     /// Whether `peers` has been checked against the leases in the store. Subscriptions to topics
     /// and actors wait for this check before they start.
     pub(super) knows_all_nodes: bool,
@@ -86,7 +85,7 @@ impl Interests {
     /// Adds a subject, which the next call of [`set_peers`](Self::set_peers) registers.
     pub(super) fn add(&mut self, now: Instant, subject: Subject) {
         self.starting.insert(subject.clone(), Starting { since: now, awaited: None });
-        self.subjects.insert(subject, SortedMap::new());
+        self.subjects.insert(subject, BTreeMap::new());
     }
 
     pub(super) fn remove(&mut self, subject: &Subject, effects: &mut Effects) {
@@ -103,7 +102,7 @@ impl Interests {
     pub(super) fn set_peers(
         &mut self,
         now: Instant,
-        live: &SortedMap<NodeId, Generation>,
+        live: &BTreeMap<NodeId, Generation>,
         effects: &mut Effects,
     ) {
         let ended = self.peers.iter().filter(|(node, it)| live.get(*node) != Some(&it.0));

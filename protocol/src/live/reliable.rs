@@ -1,5 +1,7 @@
 //! [`ReliableHub`], which passes a hub's frames through a channel for each peer.
 
+use std::collections::BTreeMap;
+
 use super::bounds::TICK;
 use super::channel::PeerChannel;
 use super::effect::{Effect, Effects};
@@ -7,12 +9,11 @@ use super::frame::HubFrame;
 use super::hub::{Hub, Input};
 use crate::id::NodeId;
 use crate::machine::Machine;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 #[derive(Debug)]
 struct PeerChannels {
-    by_peer: SortedMap<NodeId, PeerChannel>,
+    by_peer: BTreeMap<NodeId, PeerChannel>,
     last_sequence: u64,
 }
 
@@ -37,7 +38,7 @@ pub struct ReliableHub {
 impl ReliableHub {
     /// Creates a hub. `random` distinguishes its frames from those of an earlier process.
     pub fn new(random: u64) -> Self {
-        let channels = PeerChannels { by_peer: SortedMap::new(), last_sequence: random };
+        let channels = PeerChannels { by_peer: BTreeMap::new(), last_sequence: random };
         Self { hub: Hub::new(random), channels, tick_at: None, effects: Effects::new() }
     }
 

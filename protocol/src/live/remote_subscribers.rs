@@ -1,6 +1,6 @@
 //! The publisher's side: tracks the peers' subscriptions and each peer's flow-control window.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::bounds::{
     FRAME_ITEMS_MAX, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
@@ -9,7 +9,6 @@ use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload, MessagePosition, batches};
 use super::subject::Subject;
 use crate::id::{NodeId, Tenant};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -37,7 +36,7 @@ struct PeerWindow {
     is_behind: bool,
     /// For each unconfirmed frame: `sent_bytes` after it, its tenant and its size.
     frames: VecDeque<(u64, Option<Tenant>, u64)>,
-    unconfirmed_bytes: SortedMap<Option<Tenant>, u64>,
+    unconfirmed_bytes: BTreeMap<Option<Tenant>, u64>,
 }
 
 impl PeerWindow {
@@ -99,20 +98,20 @@ fn weight(subject: &Subject, messages: &[LivePayload]) -> u64 {
 #[derive(Debug, Default)]
 struct FirstMessages {
     /// For each subject, the buffered messages and the peers that were already sent them.
-    by_subject: SortedMap<Subject, (Vec<LivePayload>, SortedSet<NodeId>)>,
+    by_subject: BTreeMap<Subject, (Vec<LivePayload>, BTreeSet<NodeId>)>,
     topic_bytes: u64,
     state_bytes: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct RemoteSubscribers {
-    subjects: SortedMap<Subject, SortedMap<NodeId, PeerSubscription>>,
-    peers: SortedMap<NodeId, PeerWindow>,
+    subjects: BTreeMap<Subject, BTreeMap<NodeId, PeerSubscription>>,
+    peers: BTreeMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
     /// The hashes of the topics with published messages that are not buffered. A peer that
     /// subscribes to such a topic may have missed messages.
-    used: SortedSet<u16>,
+    used: BTreeSet<u16>,
     first_messages: Option<FirstMessages>,
     /// Whether the node is stopping, so that all positions are final.
     pub(super) is_closing: bool,
@@ -122,11 +121,11 @@ pub(super) struct RemoteSubscribers {
 impl RemoteSubscribers {
     pub(super) fn new(random: u64) -> Self {
         Self {
-            subjects: SortedMap::new(),
-            peers: SortedMap::new(),
+            subjects: BTreeMap::new(),
+            peers: BTreeMap::new(),
             last_registration: random,
             sweep_at: Instant::ZERO,
-            used: SortedSet::new(),
+            used: BTreeSet::new(),
             first_messages: None,
             is_closing: false,
             dropped: 0,
@@ -232,7 +231,7 @@ impl RemoteSubscribers {
         }
     }
 
-    pub(super) fn transient_subscribers(&self) -> SortedSet<NodeId> {
+    pub(super) fn transient_subscribers(&self) -> BTreeSet<NodeId> {
         let subjects = self.subjects.iter().take_while(|(it, _)| it.is_transient());
         subjects.flat_map(|(_, it)| it.keys().cloned()).collect()
     }

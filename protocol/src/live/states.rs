@@ -1,6 +1,7 @@
 //! Tracks the actors that one process watches. Their reads are batched, with one in flight at a
 //! time. A state is read again only if its version has changed without an announcement.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use super::effect::{Effect, Effects, SubjectUpdate};
 use super::follower::Follower;
 use super::frame::ActorStateChange;
 use super::subject::Subject;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::{State, StateKey};
 use crate::time::Instant;
 
@@ -22,14 +22,14 @@ const STATE_READ_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct WatchedActors {
-    followers: SortedMap<StateKey, Follower>,
+    followers: BTreeMap<StateKey, Follower>,
     /// The actors that need a read.
-    due: SortedSet<StateKey>,
+    due: BTreeSet<StateKey>,
     /// The actors that wait for a read or for announcements.
-    waiting: SortedSet<StateKey>,
+    waiting: BTreeSet<StateKey>,
     reading: Vec<StateKey>,
     /// The actors whose versions need to be compared with the store's.
-    unchecked: SortedSet<StateKey>,
+    unchecked: BTreeSet<StateKey>,
     /// The actors whose versions are being read, each with the version that its subscribers had
     /// when the read began.
     checking: Vec<(StateKey, Option<i64>)>,

@@ -5,13 +5,13 @@
 //! share the hash ring and the jobs, but only through the store. `jobs/lease/link_watch.rs` decides
 //! which nodes are unlinked.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::handlers::HandlersDigest;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// Why a live node is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Unlinked {
 
 /// A snapshot of the unlinked nodes. It lags behind the store by up to one scan of the leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Links(SortedMap<NodeId, Unlinked>);
+pub struct Links(BTreeMap<NodeId, Unlinked>);
 
 impl Links {
     /// Returns `true` if no node is known to be unlinked.
@@ -93,7 +93,7 @@ pub enum LinkReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkObservation {
     /// The current set of members that do not answer this node's pings.
-    Silent(SortedSet<Owner>),
+    Silent(BTreeSet<Owner>),
     /// A connection to this member has failed.
     ConnectFailed(NodeId),
     /// A peer has sent a report.

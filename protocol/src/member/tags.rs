@@ -9,7 +9,6 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::bounds::TAGS_BYTES_MAX;
-use crate::sorted::btree_map;
 
 /// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
 /// clone.
@@ -61,7 +60,7 @@ impl Tags {
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagsError> {
         let tags = tags.into_iter().map(|(key, value)| (key.into().into(), value.into().into()));
-        Self::of(btree_map(tags))
+        Self::of(BTreeMap::from_iter(tags))
     }
 
     fn of(tags: BTreeMap<Box<str>, Box<str>>) -> Result<Self, TagsError> {

@@ -20,7 +20,7 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -43,7 +43,6 @@ use crate::membership::records::Records;
 use crate::membership::round_trip::RoundTrips;
 use crate::membership::suspicion::{self, Suspicions, Timing};
 use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip, SwimConfig};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
@@ -104,10 +103,10 @@ pub struct Detector {
     relays: IndirectProbes,
     suspicions: Suspicions,
     /// The current suspects that failed this node's own probes.
-    accused: SortedSet<NodeId>,
+    accused: BTreeSet<NodeId>,
     /// The members that have notified this node of an accusation against this node. They have not
     /// been sent the refutation yet.
-    informants: SortedMap<NodeId, SocketAddr>,
+    informants: BTreeMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
     silence: MissedPings,
@@ -138,8 +137,8 @@ impl Detector {
             round_trips: RoundTrips::default(),
             relays: IndirectProbes::default(),
             suspicions: Suspicions::default(),
-            accused: SortedSet::new(),
-            informants: SortedMap::new(),
+            accused: BTreeSet::new(),
+            informants: BTreeMap::new(),
             health: Health::default(),
             isolation: Isolation::default(),
             silence: MissedPings::default(),
@@ -209,7 +208,7 @@ impl Detector {
 
     /// Returns the set of members that leave pings unanswered, if the set has changed since the
     /// last call.
-    pub fn take_silent(&mut self) -> Option<SortedSet<Owner>> {
+    pub fn take_silent(&mut self) -> Option<BTreeSet<Owner>> {
         self.silence.take_change()
     }
 

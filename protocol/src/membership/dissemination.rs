@@ -6,10 +6,10 @@
 //! cannot delay a refutation. The reserved space grows if the next such update is larger.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
 use crate::member::Member;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::codec;
 use crate::wire::datagram::DatagramWriter;
 
@@ -26,8 +26,8 @@ pub fn send_limit(multiplier: u32, members: usize) -> u32 {
 /// an older one.
 #[derive(Debug, Default)]
 pub struct GossipQueue {
-    items: SortedMap<NodeId, QueuedUpdate>,
-    order: SortedSet<SendOrder>,
+    items: BTreeMap<NodeId, QueuedUpdate>,
+    order: BTreeSet<SendOrder>,
     stamp: u64,
 }
 

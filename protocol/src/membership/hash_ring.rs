@@ -404,6 +404,7 @@ fn member_index(i: usize) -> MemberIndex {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
     use std::net::SocketAddr;
 
     use proptest::prelude::*;
@@ -412,7 +413,6 @@ mod tests {
     use crate::id::{Generation, Incarnation};
     use crate::job::handlers::HandlersDigest;
     use crate::member::{Member, MemberState};
-    use crate::sorted::{SortedMap, SortedSet};
 
     fn id(text: &str) -> NodeId {
         NodeId::new(text).unwrap()
@@ -426,8 +426,8 @@ mod tests {
         (0..n).map(|i| format!("key-{i}")).collect()
     }
 
-    fn shares(ring: &HashRing, keys: &[String]) -> SortedMap<NodeId, usize> {
-        let mut shares = SortedMap::new();
+    fn shares(ring: &HashRing, keys: &[String]) -> BTreeMap<NodeId, usize> {
+        let mut shares = BTreeMap::new();
         for key in keys {
             *shares.entry(ring.owner_of(key).unwrap().clone()).or_default() += 1;
         }
@@ -437,7 +437,7 @@ mod tests {
     /// Looks up an owner with a reference implementation, which walks a sorted set of points
     /// clockwise.
     fn reference_owner(ids: &[NodeId], virtual_nodes: u32, hash: u64) -> Option<NodeId> {
-        let points: SortedSet<(u64, &NodeId)> = ids
+        let points: BTreeSet<(u64, &NodeId)> = ids
             .iter()
             .flat_map(|id| {
                 (0..virtual_nodes).map(move |i| (xxh3_64(format!("{id}-{i}").as_bytes()), id))
@@ -668,7 +668,7 @@ mod tests {
             virtual_nodes in 1_u32..40,
         ) {
             let mut ring = HashRing::new(virtual_nodes);
-            let mut present = SortedSet::new();
+            let mut present = BTreeSet::new();
             for (at, joins) in churn {
                 let id = at.get(&ids);
                 ring = if joins { ring.with_member(id) } else { ring.without_member(id) };

@@ -19,7 +19,7 @@ mod effect;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -39,7 +39,6 @@ use crate::membership::table::RecordTable;
 use crate::membership::{
     ChangedRecords, MembershipSnapshot, ProbeVerdict, ReceivedGossip, SwimConfig,
 };
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{GossipResponse, Request, StreamError};
@@ -91,7 +90,7 @@ pub struct Members {
     /// The member that admitted this node, kept until the first state exchange.
     admitted_by: Option<NodeId>,
     redials: Redials,
-    dials: SortedMap<u64, PendingDial>,
+    dials: BTreeMap<u64, PendingDial>,
     next_dial: u64,
     changed: ChangedRecords,
     counters: MemberCounters,
@@ -167,7 +166,7 @@ impl Members {
             syncs: Syncs::new(&config),
             admitted_by: None,
             redials: Redials::new(&config),
-            dials: SortedMap::new(),
+            dials: BTreeMap::new(),
             next_dial: 0,
             changed: ChangedRecords::default(),
             counters: MemberCounters::default(),

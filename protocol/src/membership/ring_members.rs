@@ -1,18 +1,18 @@
 //! Decides which nodes are on the hash ring. Unlinked nodes are included along with the alive and
 //! suspected members, so that all live nodes agree on the owner of a routing key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::hash_ring::HashRing;
 use crate::id::NodeId;
 use crate::member::links::Links;
 use crate::membership::MembershipEvent;
-use crate::sorted::SortedSet;
 
 /// The nodes that belong on the hash ring: alive or suspected members, and unlinked nodes.
 #[derive(Debug, Default)]
 pub struct RingMembers {
-    present: SortedSet<NodeId>,
+    present: BTreeSet<NodeId>,
     links: Arc<Links>,
 }
 

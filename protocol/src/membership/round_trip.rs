@@ -4,11 +4,11 @@
 //! its bounds. Source: Paxson, Allman, Chu, Sargent, *Computing TCP's Retransmission Timer* (RFC
 //! 6298).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::activity::Histogram;
 use crate::id::NodeId;
-use crate::sorted::SortedMap;
 use crate::time::ewma::ewma;
 
 /// An estimate of the round-trip time to one member, or to a group.
@@ -44,7 +44,7 @@ impl RoundTrip {
 /// Round-trip estimates for each member that has answered, and for all members combined.
 #[derive(Clone, Debug, Default)]
 pub struct RoundTrips {
-    by_id: SortedMap<NodeId, RoundTrip>,
+    by_id: BTreeMap<NodeId, RoundTrip>,
     of_all: Option<RoundTrip>,
     measured: Histogram,
 }

@@ -1,11 +1,11 @@
 //! Computes suspicion timeouts and keeps the timers of active suspicions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bounds::ACCUSERS_MAX;
 use crate::id::{Generation, Incarnation, NodeId};
 use crate::member::Member;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
 /// The ratio between the timeouts of an unconfirmed and a fully confirmed suspicion.
@@ -69,8 +69,8 @@ impl Timing {
 /// The active suspicions and their deadlines.
 #[derive(Debug, Default)]
 pub struct Suspicions {
-    by_id: SortedMap<NodeId, Suspicion>,
-    by_deadline: SortedSet<(Instant, NodeId)>,
+    by_id: BTreeMap<NodeId, Suspicion>,
+    by_deadline: BTreeSet<(Instant, NodeId)>,
     /// The time at which the next timer would start if all starts were evenly spaced.
     next_start: Instant,
 }

@@ -1,6 +1,7 @@
 //! Schedules full state exchanges with seeds, random members, and dead members, which may only have
 //! been partitioned.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use super::bounds::SEEDS_MAX;
 use crate::id::NodeId;
 use crate::membership::SwimConfig;
 use crate::membership::suspicion::jittered;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::time::backoff::backoff;
 
@@ -261,8 +261,8 @@ impl Seeds {
 pub(crate) struct Redials {
     period: Duration,
     backoff_max: Duration,
-    by_id: SortedMap<NodeId, (Option<Instant>, u32)>,
-    by_time: SortedSet<(Instant, NodeId)>,
+    by_id: BTreeMap<NodeId, (Option<Instant>, u32)>,
+    by_time: BTreeSet<(Instant, NodeId)>,
     /// The earliest time of the next redial. There is at most one per period, however many members
     /// are dead.
     free_at: Instant,
@@ -273,8 +273,8 @@ impl Redials {
         Self {
             period: config.protocol_period,
             backoff_max: config.redial_interval_max,
-            by_id: SortedMap::new(),
-            by_time: SortedSet::new(),
+            by_id: BTreeMap::new(),
+            by_time: BTreeSet::new(),
             free_at: Instant::ZERO,
         }
     }

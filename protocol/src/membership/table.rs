@@ -9,6 +9,7 @@
 //! - The table holds at most [`MEMBERS_MAX`] records. When it is full, only tombstones are evicted,
 //!   oldest first.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,16 +20,15 @@ use crate::id::NodeId;
 use crate::member::{Member, MemberState};
 use crate::membership::records::Records;
 use crate::membership::{Change, MembershipEvent, MembershipSnapshot};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::codec;
 
 #[derive(Debug, Default)]
 pub(crate) struct RecordTable {
     pub(crate) records: Records,
-    rows: SortedMap<NodeId, MemberRow>,
+    rows: BTreeMap<NodeId, MemberRow>,
     /// Dead and departed members, ordered by when they died or left.
-    tombstones: SortedSet<(Instant, NodeId)>,
+    tombstones: BTreeSet<(Instant, NodeId)>,
     epoch: u64,
     /// The sum of the hashes of all alive or suspected members' records.
     digest: u64,

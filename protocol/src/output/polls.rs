@@ -5,10 +5,10 @@
 //! [revision](ReadRevisions). Checks do not rely on announcements from the node that changed the
 //! job, so they find every change.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::JobId;
-use crate::sorted::SortedMap;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
@@ -36,10 +36,10 @@ struct LastCheck {
 /// The followed jobs of one process.
 #[derive(Debug, Default)]
 pub struct PollSchedule {
-    active_until: SortedMap<JobId, Instant>,
+    active_until: BTreeMap<JobId, Instant>,
     polled_at: Instant,
     pause: Duration,
-    idle: SortedMap<JobId, LastCheck>,
+    idle: BTreeMap<JobId, LastCheck>,
     checked_at: Instant,
 }
 
@@ -151,7 +151,7 @@ mod tests {
     struct World {
         schedule: PollSchedule,
         now: Instant,
-        revisions: SortedMap<JobId, i64>,
+        revisions: BTreeMap<JobId, i64>,
         writes: i64,
     }
 

@@ -1,11 +1,11 @@
 //! Measures the items of a job's output that no reset has withdrawn.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
 
 use super::entry::{OutputEntry, Reset};
-use crate::sorted::SortedMap;
 
 /// The overhead counted for each item, besides its JSON and its step's name. This also bounds the
 /// number of items.
@@ -27,7 +27,7 @@ struct Extent {
 #[derive(Debug, Default)]
 pub(super) struct OutputUsage {
     pub(super) bytes: u64,
-    steps: SortedMap<Arc<str>, Extent>,
+    steps: BTreeMap<Arc<str>, Extent>,
     /// The items outside of steps, with their offsets.
     loose: Vec<(u64, Extent)>,
     /// The step of the last item.

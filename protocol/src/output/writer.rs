@@ -3,7 +3,7 @@
 //! A step that runs again replaces its output items. A job without steps replaces all its items in
 //! each attempt. Such items are called *loose*.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -14,7 +14,6 @@ pub use super::usage::ITEM_OVERHEAD;
 use super::usage::{OutputUsage, item_bytes};
 use crate::flow::Journal;
 use crate::id::JobId;
-use crate::sorted::SortedMap;
 use crate::store::StoreResult;
 use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 
@@ -62,7 +61,7 @@ pub struct OutputWriter {
     /// The run that wrote the last chunk of earlier attempts.
     last_run: u32,
     /// For each step, the offset of its first output item that has not been replaced.
-    steps: SortedMap<Arc<str>, u64>,
+    steps: BTreeMap<Arc<str>, u64>,
     /// The offsets of the loose items that earlier attempts have emitted and not withdrawn.
     loose: Vec<u64>,
     unsent: VecDeque<UnsentEntry>,

@@ -1,12 +1,12 @@
 //! Reports the actors whose state no node can read, and the singletons that do not stay up.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
 use super::count::CensusFindings;
 use super::format::{counted, span};
 use crate::durable::{Holder, type_of};
-use crate::sorted::SortedMap;
 use crate::store::LeaseRow;
 use crate::store::inspect::stuck::StuckCandidate;
 
@@ -17,13 +17,13 @@ const ABSENT_AFTER_MS: u64 = 20_000;
 /// Reports the durable actors whose first queued message failed because their state could not be
 /// read. Adds one attention item per actor type.
 pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]) {
-    let errors: SortedMap<_, _> = suspects
+    let errors: BTreeMap<_, _> = suspects
         .iter()
         .filter(|it| it.stop.is_none())
         .filter_map(|it| it.key.as_ref().zip(it.error.as_ref()))
         .collect();
     findings.unreadable_actors = errors.len() as u64;
-    let mut types = SortedMap::new();
+    let mut types = BTreeMap::new();
     for ((tenant, address), error) in errors {
         types.entry(type_of(address)).or_insert((0, tenant, error)).0 += 1;
     }
@@ -57,7 +57,7 @@ pub fn add_singletons(
 
 /// Reports the singletons that ran on no node in both this census and the `previous` one, and did
 /// not start in between.
-pub fn add_absent(findings: &mut CensusFindings, previous: &SortedMap<String, (u64, u64)>) {
+pub fn add_absent(findings: &mut CensusFindings, previous: &BTreeMap<String, (u64, u64)>) {
     for (name, (token, since_ms)) in findings.absent.iter_mut() {
         let Some(earlier) = previous.get(name).filter(|it| it.0 == *token) else { continue };
         *since_ms = earlier.1.min(*since_ms);

@@ -1,11 +1,12 @@
 //! Decides what needs an operator's attention, and describes it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use super::format::{counted, number, span};
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
-use crate::sorted::SortedMap;
 use crate::store::JobStatus;
 use crate::store::limits::rules::LimitTarget;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
@@ -296,7 +297,7 @@ fn percent(failed_per_s: f64, succeeded_per_s: f64) -> f64 {
 
 /// Reports the queues whose attempts fail wherever they run.
 pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> Vec<Attention> {
-    let mut failures = SortedMap::<&QueueName, (u64, bool)>::new();
+    let mut failures = BTreeMap::<&QueueName, (u64, bool)>::new();
     for rates in nodes.iter().flat_map(|node| &node.queues) {
         let (failed, is_everywhere) = failures.entry(&rates.queue).or_insert((0, true));
         *failed += rates.failed;

@@ -1,13 +1,14 @@
 //! Finds the waiting jobs that are halted, that no node can run, or that a mesh-wide limit holds back.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::attention::{Attention, AttentionKind, HALT_REMEDY, HALT_RUNBOOK, ITEMS_MAX, Urgency};
 use super::format::{counted, number, period};
 use super::sum::{Evidence, JobEstimate};
 use crate::id::{HandlerName, QueueName};
 use crate::job::handlers::HandlerSet;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusPart, JobTally};
 use crate::store::jobs::queues::{HandlerQueue, unless_default};
@@ -50,13 +51,13 @@ impl GateBacklog {
 pub(super) struct Blockers<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
-    paused: SortedSet<&'a QueueName>,
-    is_served: SortedMap<(&'a HandlerName, &'a QueueName), bool>,
+    paused: BTreeSet<&'a QueueName>,
+    is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
     /// For each unserved handler and queue, the number of waiting jobs, and whether any of them is
     /// due.
-    unserved: SortedMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
-    halted: SortedMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
-    gates: SortedMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
+    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
+    halted: BTreeMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
+    gates: BTreeMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
 }
 
 impl<'a> Blockers<'a> {
@@ -162,7 +163,7 @@ impl<'a> Blockers<'a> {
     }
 
     fn limits(&self) -> Vec<(u64, Attention)> {
-        let mut reached = SortedMap::<&LimitTarget, Vec<_>>::new();
+        let mut reached = BTreeMap::<&LimitTarget, Vec<_>>::new();
         for (&(scope, name), (limit, gate)) in &self.gates {
             if let (Some(what), Some(target)) =
                 (gate.reached(*limit), self.rules.target(scope, name))

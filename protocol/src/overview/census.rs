@@ -1,6 +1,7 @@
 //! The census that the nodes share, and the rules for which node counts and when.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use super::count::CensusFindings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{HandlerTable, Rollup};
 use crate::id::{JobId, QueueName};
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::inspect::census::{CensusRow, ClaimCensus};
 
 /// The maximum number of queues in a census. This keeps the stored census to about 200 KB.
@@ -86,14 +87,14 @@ pub struct Census {
     /// The singletons that run on no node, each with its fencing token and the time when it was
     /// first seen to be absent.
     #[serde(default)]
-    pub absent: SortedMap<String, (u64, u64)>,
+    pub absent: BTreeMap<String, (u64, u64)>,
     /// The jobs that block later jobs of their serial key. Each entry has the time when the
     /// blocking was first seen.
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
     /// For each queue whose due jobs wait for no known reason, the time when this was first seen.
     #[serde(default)]
-    pub backlogs: SortedMap<QueueName, u64>,
+    pub backlogs: BTreeMap<QueueName, u64>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest open database snapshot.
@@ -104,7 +105,7 @@ pub struct Census {
     /// When each attention item was first seen. Each census inherits these times from the previous
     /// one.
     #[serde(default)]
-    pub onsets: SortedMap<String, u64>,
+    pub onsets: BTreeMap<String, u64>,
 }
 
 /// Orders queues by their interest to an operator, the most interesting first.
@@ -128,7 +129,7 @@ fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
         (!is_held, is_idle(row), !previous.contains(&row.queue))
     });
     let labels = rows.into_iter().take(LABELS_MAX).map(|row| row.queue.clone());
-    labels.collect::<SortedSet<_>>().into_iter().collect()
+    labels.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 impl Census {
@@ -160,11 +161,11 @@ impl Census {
             unreadable_actors: findings.unreadable_actors,
             absent: findings.absent,
             blockers: Vec::new(),
-            backlogs: SortedMap::new(),
+            backlogs: BTreeMap::new(),
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: findings.due,
-            onsets: SortedMap::new(),
+            onsets: BTreeMap::new(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Combines a census with paused queues, node reports and gossip into an [`Overview`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -12,7 +13,7 @@ use super::stalls::stalled_queues;
 use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
@@ -86,7 +87,7 @@ pub struct Viewpoint {
     pub node: Option<NodeId>,
     /// The state of each known member, with its generation if available. Unlinked nodes are
     /// omitted, because gossip is wrong about them.
-    pub members: SortedMap<NodeId, (MemberState, Option<Generation>)>,
+    pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
     /// How long the node's lease renewals have gone unanswered. This gives the start time of a
     /// store outage, even if no overview was requested when the outage began.
     pub unanswered_ms: u64,
@@ -114,7 +115,7 @@ pub struct Facts {
     /// Why the latest request failed.
     pub error: Option<String>,
     /// The [`onsets`] of the previous overview.
-    pub onsets: SortedMap<String, u64>,
+    pub onsets: BTreeMap<String, u64>,
 }
 
 fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
@@ -157,7 +158,7 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         links: None,
         unlinked: Vec::new(),
     });
-    let by_name: SortedMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
+    let by_name: BTreeMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
     by_name.into_values().collect()
 }
 
@@ -170,7 +171,7 @@ pub fn queues(
     adds_queues: bool,
 ) -> Vec<QueueOverview> {
     let unpaused = |row: &QueueOverview| QueueOverview { paused_ms: None, ..row.clone() };
-    let mut rows: SortedMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
+    let mut rows: BTreeMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
     let rates = || reports.iter().flat_map(|node| &node.queues);
     let named = paused.iter().map(|(queue, _)| queue).chain(rates().map(|it| &it.queue));
     for queue in named.filter(|_| adds_queues) {
@@ -221,7 +222,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.extend(census.attention.iter().cloned());
     items.extend(stalled_queues(census, reports, &items));
     items.order_by_key(|item| (item.severity, item.kind));
-    let mut listed = SortedMap::new();
+    let mut listed = BTreeMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
     for item in &mut items {
         let subject = item.subject();
@@ -250,6 +251,6 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
 }
 
 /// Returns when each attention item of `overview` began, keyed by `Attention::subject`.
-pub fn onsets(overview: &Overview) -> SortedMap<String, u64> {
+pub fn onsets(overview: &Overview) -> BTreeMap<String, u64> {
     overview.attention.iter().filter_map(|item| Some((item.subject(), item.since_ms?))).collect()
 }

@@ -6,7 +6,7 @@
 //! however large the others are. The ranges that remain incomplete are estimated from a
 //! [sample](super::sample).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::attention::Attention;
@@ -17,7 +17,6 @@ use super::sum::{Evidence, JobEstimate};
 use crate::history::HandlerTable;
 use crate::id::QueueName;
 use crate::job::handlers::HandlerSet;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
 use crate::store::limits::rules::LimitScope;
@@ -73,7 +72,7 @@ pub struct CensusFindings {
     pub unreadable_actors: u64,
     /// The singletons that run on no node, each with its fencing token and the time when it was
     /// first seen to be absent.
-    pub absent: SortedMap<String, (u64, u64)>,
+    pub absent: BTreeMap<String, (u64, u64)>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest open database snapshot.
@@ -88,18 +87,18 @@ pub struct Count {
     budget: CensusBudget,
     basis: CensusBasis,
     by_tenant: bool,
-    lanes: SortedMap<i64, Lane>,
+    lanes: BTreeMap<i64, Lane>,
     /// The job counts from the most recent scan of each range.
-    read: SortedMap<RangeId, Vec<JobTally>>,
+    read: BTreeMap<RangeId, Vec<JobTally>>,
     /// The ranges that have not been read to their end.
-    open: SortedSet<RangeId>,
+    open: BTreeSet<RangeId>,
     /// The maximum number of jobs read per range in the current round, or `None` after the last
     /// round.
     depth: Option<usize>,
     round: VecDeque<ScanJobs>,
     fronts: Vec<JobTally>,
     sampled: Vec<JobTally>,
-    arrivals: SortedMap<QueueName, u64>,
+    arrivals: BTreeMap<QueueName, u64>,
     rows: usize,
     lookups: usize,
 }
@@ -107,7 +106,7 @@ pub struct Count {
 impl Count {
     /// Begins a census of `lanes`.
     pub fn new(budget: CensusBudget, basis: CensusBasis, lanes: Vec<Lane>) -> Self {
-        let mut open = SortedSet::from([(CensusPart::Held, None), (CensusPart::Dead, None)]);
+        let mut open = BTreeSet::from([(CensusPart::Held, None), (CensusPart::Dead, None)]);
         for lane in &lanes {
             let later =
                 [CensusPart::Overdue, CensusPart::Parked, CensusPart::Distant, CensusPart::Later];
@@ -121,13 +120,13 @@ impl Count {
             basis,
             lookups: lanes.len() + open.len(),
             lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect(),
-            read: SortedMap::new(),
+            read: BTreeMap::new(),
             open,
             depth: Some(0),
             round: VecDeque::new(),
             fronts: Vec::new(),
             sampled: Vec::new(),
-            arrivals: SortedMap::new(),
+            arrivals: BTreeMap::new(),
             rows: 0,
         }
     }
@@ -204,7 +203,7 @@ impl Count {
         }
         let lanes = scan.lanes.iter().map(|lane| Some(lane.id));
         let lanes = lanes.chain((!scan.part.has_lanes()).then_some(None));
-        let mut read: SortedMap<_, _> = lanes.map(|id| ((scan.part, id), Vec::new())).collect();
+        let mut read: BTreeMap<_, _> = lanes.map(|id| ((scan.part, id), Vec::new())).collect();
         for tally in tallies {
             read.entry(range_of(scan.part, tally.lane)).or_default().push(tally);
         }
@@ -267,7 +266,7 @@ impl Count {
 
     /// Marks a count as an estimate if an incompletely read range may contribute to it. This
     /// applies even if no job with the count's status was seen.
-    fn mark_estimates(&self, queues: &mut SortedMap<QueueName, QueueOverview>) {
+    fn mark_estimates(&self, queues: &mut BTreeMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {
                 CensusPart::Distant | CensusPart::Later => {
@@ -296,8 +295,8 @@ impl Count {
         known: &[QueueName],
     ) -> CensusFindings {
         let mut blockers = Blockers::new(&self.basis.rules, sets, paused);
-        let mut sums = SortedMap::<(QueueName, JobStatus), JobEstimate>::new();
-        let mut halted = SortedMap::<QueueName, JobEstimate>::new();
+        let mut sums = BTreeMap::<(QueueName, JobStatus), JobEstimate>::new();
+        let mut halted = BTreeMap::<QueueName, JobEstimate>::new();
         for (evidence, tally) in self.evidence() {
             if tally.is_halted() {
                 halted.entry(tally.queue.clone()).or_default().add(evidence, tally.jobs);
@@ -311,7 +310,7 @@ impl Count {
         let names = names.chain(known).chain([&default]).chain(self.arrivals.keys());
         let names = names.chain(paused.iter().map(|(queue, _)| queue));
         let names = names.chain(sums.keys().map(|(queue, _)| queue));
-        let mut queues: SortedMap<_, _> =
+        let mut queues: BTreeMap<_, _> =
             names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect();
         self.mark_estimates(&mut queues);
         for tally in self.evidence().map(|(_, tally)| tally).chain(&self.fronts) {
@@ -320,7 +319,7 @@ impl Count {
                 row.oldest_due_age_ms = row.oldest_due_age_ms.max(age_ms);
             }
         }
-        let paused: SortedMap<_, _> = paused.iter().cloned().collect();
+        let paused: BTreeMap<_, _> = paused.iter().cloned().collect();
         let per_s = |jobs: u64| jobs as f64 * 1_000.0 / RATE_WINDOW_MS as f64;
         let mut totals = Workload::default();
         for (name, row) in queues.iter_mut() {
@@ -342,7 +341,7 @@ impl Count {
             due: self.due_by_handler(),
             attention: blockers.attention(),
             unreadable_actors: 0,
-            absent: SortedMap::new(),
+            absent: BTreeMap::new(),
             size_bytes: self.basis.size_bytes,
             oldest_snapshot_ms: self.basis.oldest_snapshot_ms,
             cost_max: Duration::from_micros(4 * self.rows as u64 + 100 * self.lookups as u64),
@@ -350,7 +349,7 @@ impl Count {
     }
 
     fn due_by_handler(&self) -> HandlerTable<u64> {
-        let (mut sums, mut table) = (SortedMap::<_, JobEstimate>::new(), HandlerTable::default());
+        let (mut sums, mut table) = (BTreeMap::<_, JobEstimate>::new(), HandlerTable::default());
         for (evidence, it) in self.evidence().filter(|(_, it)| it.status == JobStatus::Due) {
             let handler = it.handler.as_ref().map_or(crate::activity::OTHER, |name| name.as_str());
             sums.entry((handler, it.queue.as_str())).or_default().add(evidence, it.jobs);

@@ -10,10 +10,8 @@
 //! sampled from it. Consecutive counts therefore read mostly the same rows, which stay cached, and
 //! their estimates do not jitter.
 
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::RangeInclusive;
-
-use crate::sorted::SortedMap;
 
 /// The period over which the rate of new jobs is averaged, like the rates that nodes report.
 pub const RATE_WINDOW_MS: u64 = 60_000;
@@ -23,7 +21,7 @@ pub const RATE_WINDOW_MS: u64 = 60_000;
 const SPANS_MAX: usize = 16;
 
 /// Sequence numbers to read, each with the number of jobs that it stands for.
-pub type Cells = SortedMap<u64, u64>;
+pub type Cells = BTreeMap<u64, u64>;
 
 /// Cuts `all` into at most `max` cells, which are smallest within and near `spans`.
 pub fn cells(all: &RangeInclusive<u64>, spans: &[RangeInclusive<u64>], max: usize) -> Cells {

@@ -1,13 +1,14 @@
 //! Reports the queues whose due jobs do not start, unless another attention item already explains
 //! why.
 
+use std::collections::BTreeMap;
+
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::census::Census;
 use super::figures::QueueOverview;
 use super::format::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
-use crate::sorted::SortedMap;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// How long a job must be stalled to count as stuck. The next census then reports it within a
@@ -36,7 +37,7 @@ pub fn backlogs(
     items: &[Attention],
     counted_ms: u64,
     previous: &Census,
-) -> SortedMap<QueueName, u64> {
+) -> BTreeMap<QueueName, u64> {
     let backlog = |row: &QueueOverview| {
         let since_ms = seen_since(previous, row).unwrap_or(counted_ms).min(counted_ms);
         (row.queue.clone(), since_ms)

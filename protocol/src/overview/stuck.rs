@@ -4,6 +4,7 @@
 //! [`requests`] lists candidate jobs from the front of each index. Only a few per lane are then
 //! read in full, so the cost is independent of the number of stuck jobs and sleeping flows.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, Urgency};
@@ -12,7 +13,7 @@ use super::stalls::STUCK_AFTER_MS;
 use crate::durable::type_of;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::inspect::census::{LANES_MAX, Lane};
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::inspect::waits::WaitReason;
@@ -70,7 +71,7 @@ pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {
 
 /// Returns up to `max` of `jobs`, taken round-robin from their lanes.
 fn evenly<'a>(jobs: impl Iterator<Item = &'a StuckCandidate>, max: usize) -> Vec<JobId> {
-    let (mut lane_counts, mut ranked) = (SortedMap::<i64, usize>::new(), Vec::new());
+    let (mut lane_counts, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
     for it in jobs {
         let rank = lane_counts.entry(it.lane).or_default();
         *rank += 1;
@@ -83,7 +84,7 @@ fn evenly<'a>(jobs: impl Iterator<Item = &'a StuckCandidate>, max: usize) -> Vec
 /// Chooses up to two jobs per lane for [`add_failing`]: the job with the most attempts, and the
 /// oldest job with the fewest. The latter matters because some failures do not use up an attempt.
 pub fn failing(suspects: &[StuckCandidate]) -> Vec<JobId> {
-    let mut lanes = SortedMap::<i64, Vec<&StuckCandidate>>::new();
+    let mut lanes = BTreeMap::<i64, Vec<&StuckCandidate>>::new();
     for it in suspects.iter().filter(|it| !it.is_behind && it.stop.is_none() && it.error.is_none())
     {
         lanes.entry(it.lane).or_default().push(it);
@@ -100,7 +101,7 @@ pub fn failing(suspects: &[StuckCandidate]) -> Vec<JobId> {
 pub fn stopped(suspects: &[StuckCandidate]) -> Vec<(JobId, StuckReason)> {
     let mut chosen = Vec::new();
     for stop in [StuckReason::Halted, StuckReason::DeadCompensation] {
-        let mut lanes = SortedMap::<i64, JobId>::new();
+        let mut lanes = BTreeMap::<i64, JobId>::new();
         for it in suspects.iter().filter(|it| it.stop == Some(stop)) {
             let newest = lanes.entry(it.lane).or_insert(it.job);
             *newest = it.job.max(*newest);
@@ -112,7 +113,7 @@ pub fn stopped(suspects: &[StuckCandidate]) -> Vec<(JobId, StuckReason)> {
 
 /// Chooses one waiting job of each serial key.
 pub fn behind(suspects: &[StuckCandidate]) -> Vec<JobId> {
-    let mut keys = SortedSet::new();
+    let mut keys = BTreeSet::new();
     evenly(suspects.iter().filter(|it| it.is_behind && keys.insert(it.key.clone())), KEYS_READ_MAX)
 }
 
@@ -121,7 +122,7 @@ pub fn behind(suspects: &[StuckCandidate]) -> Vec<JobId> {
 pub fn fronts(waits: Vec<(JobId, Vec<WaitReason>)>) -> Vec<JobId> {
     let front =
         |wait: WaitReason| if let WaitReason::SerialKey { job } = wait { Some(job) } else { None };
-    let fronts: SortedSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
+    let fronts: BTreeSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
     fronts.into_iter().collect()
 }
 

@@ -6,11 +6,11 @@
 //! worker. The process checks its workers at a fixed interval, and treats a long gap between two
 //! checks as a pause: it was stopped or frozen, or the machine was suspended.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounds::PASS_WATCH_EVERY;
 use super::ids::WorkerIndex;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The longest gap between two deadline checks that still counts as running time. The checks are
@@ -70,13 +70,13 @@ pub struct RunClock {
     /// towards deadlines.
     paused: Duration,
     /// The deadline of each worker after its last check.
-    checked: SortedMap<WorkerIndex, Deadline>,
+    checked: BTreeMap<WorkerIndex, Deadline>,
 }
 
 impl RunClock {
     /// Creates a clock for a process whose workers start after `now`.
     pub fn new(now: Instant) -> Self {
-        Self { previous: now, now, paused: Duration::ZERO, checked: SortedMap::new() }
+        Self { previous: now, now, paused: Duration::ZERO, checked: BTreeMap::new() }
     }
 
     /// Starts a round of checks. Call this every [`PASS_WATCH_EVERY`].

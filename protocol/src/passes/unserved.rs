@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::time::Instant;
 
 /// A pass that must run alone waits this many times as long for a worker as other passes. Such a

@@ -1,5 +1,6 @@
 //! Applies the redaction rules to each form in which users' data is stored.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -12,14 +13,13 @@ use crate::job::Recorded;
 use crate::job::encoding::MailKind;
 use crate::job::metadata::Metadata;
 use crate::options::EnqueueOptions;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::search::before_quotes;
 use crate::store::jobs::attempts::AttemptRecord;
 
 /// The handler of each known child of a flow, by the step that started it.
-pub type ChildHandlers = SortedMap<MailSource, Vec<HandlerName>>;
+pub type ChildHandlers = BTreeMap<MailSource, Vec<HandlerName>>;
 
 /// A record that can hide the users' data in it. Implement it with [`classify!`](crate::classify).
 pub trait Redact {
@@ -183,11 +183,11 @@ impl Redactor<'_> {
     fn outcomes(&mut self, json: &str, children: &ChildHandlers) -> Option<Arc<str>> {
         let json = Some(json).filter(|it| MailKind::Child.answered(it))?;
         let Arrival { source, values } = serde_json::from_str(json).ok()?;
-        let owners: SortedSet<_> = match children.get(&source) {
+        let owners: BTreeSet<_> = match children.get(&source) {
             Some(all) if all.len() == values.len() => {
                 all.iter().map(|it| Some(it.as_str())).collect()
             }
-            _ => SortedSet::from([None]),
+            _ => BTreeSet::from([None]),
         };
         let redacted = |value: &RawValue| -> Arc<str> {
             let Ok(mut outcome) = read_outcome(value.get()) else { return hidden_json().into() };

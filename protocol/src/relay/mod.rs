@@ -13,7 +13,7 @@ pub mod route;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,6 @@ use self::route::as_body;
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
 use crate::id::{JobId, NodeId};
 use crate::machine::Machine;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StoreResult;
 use crate::store::nodes::relay::{
     STORED_PARCEL_OVERHEAD, SendHints, StoredParcel, SwapParcels, batch_len,
@@ -112,14 +111,14 @@ pub struct StoreRoute {
     outbox_bytes: usize,
     next_number: i64,
     /// The receivers of the parcels in the `SwapParcels` request in flight.
-    swapping: Option<SortedSet<NodeId>>,
+    swapping: Option<BTreeSet<NodeId>>,
     /// Whether the store may have parcels for this node.
     is_expecting: bool,
     polled_at: Instant,
     /// When a payload was last sent or received, if that was within [`CONVERSATION`].
     active_at: Option<Instant>,
     /// The time of the last payload from each recent sender.
-    senders: SortedMap<NodeId, Instant>,
+    senders: BTreeMap<NodeId, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -138,7 +137,7 @@ impl StoreRoute {
             is_expecting: false,
             polled_at: now,
             active_at: None,
-            senders: SortedMap::new(),
+            senders: BTreeMap::new(),
             effects: VecDeque::new(),
         }
     }

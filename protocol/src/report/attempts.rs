@@ -1,8 +1,9 @@
 //! Counts a node's finished attempts by queue, between two reports.
 
+use std::collections::BTreeMap;
+
 use super::{AttemptCounts, LastError, REPORT_ERROR_BYTES_MAX};
 use crate::id::{HandlerName, QueueName};
-use crate::sorted::SortedMap;
 
 /// The maximum number of queues that are counted separately between two reports. The table starts
 /// empty each time, so an unused queue does not keep its entry.
@@ -13,7 +14,7 @@ const QUEUES_MAX: usize = 1_024;
 pub struct RecentAttempts {
     pub(super) total: AttemptCounts,
     /// `None` is the default queue.
-    pub(super) queues: SortedMap<Option<QueueName>, AttemptCounts>,
+    pub(super) queues: BTreeMap<Option<QueueName>, AttemptCounts>,
     pub(super) last_error: Option<LastError>,
 }
 

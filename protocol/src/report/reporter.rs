@@ -1,7 +1,7 @@
 //! Sums a node's attempts over the last minute, and decides when its report is written.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
 use crate::id::{Generation, NodeId, QueueName};
 use crate::job::obstacle::Exclusion;
 use crate::job::queue::queue_name;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::time::{Instant, micros};
 use crate::wire::survey::JobScope;
 
@@ -139,7 +139,7 @@ impl Reporter {
 
     fn moving_queues(&self, now: Instant) -> Option<Vec<QueueName>> {
         let recent = self.periods.iter().filter(|it| now.saturating_since(it.0) <= MOVING_WINDOW);
-        let queues: SortedSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
+        let queues: BTreeSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
         (queues.len() <= REPORT_QUEUES_MAX).then(|| {
             queues
                 .into_iter()
@@ -149,7 +149,7 @@ impl Reporter {
     }
 
     fn busiest_queues(&self) -> Vec<(QueueName, AttemptCounts)> {
-        let mut sums = SortedMap::<&str, AttemptCounts>::new();
+        let mut sums = BTreeMap::<&str, AttemptCounts>::new();
         for (queue, counts) in self.periods.iter().flat_map(|(_, attempts)| &attempts.queues) {
             sums.entry(queue_name(queue.as_ref())).or_default().add(*counts);
         }

@@ -6,7 +6,7 @@ use crate::id::{HandlerName, NodeId};
 use crate::job::JobSpec;
 use crate::job::handlers::HandlerSet;
 use crate::job::queue::HandlerQueue;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 
 /// A snapshot of the other members that are alive or suspect, and have at least one handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,9 +111,10 @@ fn rank(node: &NodeId, salt: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
 
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::jobs::deque::fixtures::{handlers, node, spec};
-    use crate::sorted::SortedSet;
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -126,7 +127,7 @@ mod tests {
 
     #[test]
     fn repeatedly_forwarded_job_visits_every_member_in_turn() {
-        let mut first_choices = SortedSet::new();
+        let mut first_choices = BTreeSet::new();
         for job in (0..50).map(spec) {
             let mut path = vec![node("a")];
             while path.len() <= NAMES.len() {

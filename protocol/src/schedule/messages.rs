@@ -1,5 +1,6 @@
 //! The inputs and effects of the scheduler, and the trait through which it evaluates definitions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::record::ScheduleDefinition;
@@ -7,7 +8,6 @@ use super::ticks::{CatchUp, Timetable};
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::membership::hash_ring::HashRing;
-use crate::sorted::SortedSet;
 use crate::store::{
     LeaseRow, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
@@ -30,7 +30,7 @@ pub trait ScheduleEvaluator {
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The present members, and their hash ring.
-    Members(SortedSet<NodeId>, Arc<HashRing>),
+    Members(BTreeSet<NodeId>, Arc<HashRing>),
     /// Replaces the schedules that the node declares in its settings. The scheduler applies them
     /// the next time it reads the store.
     Reload(Vec<ScheduleDefinition>),

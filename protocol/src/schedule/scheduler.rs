@@ -5,7 +5,7 @@
 //! advances each due schedule with a compare-and-swap. A swap based on a stale cache fails, so
 //! pausing or removing a schedule takes effect on all nodes as soon as it commits.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,6 @@ use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{
     NewJob, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
@@ -93,13 +92,13 @@ pub struct Scheduler<P: ScheduleEvaluator> {
     me: NodeId,
     program: P,
     rng: fastrand::Rng,
-    members: SortedSet<NodeId>,
+    members: BTreeSet<NodeId>,
     ring: Arc<HashRing>,
-    declared: SortedMap<String, OwnDeclaration>,
+    declared: BTreeMap<String, OwnDeclaration>,
     edition: Option<i64>,
     /// The version of each row, including unreadable ones, which a declaration may overwrite.
-    versions: SortedMap<String, i64>,
-    cached: SortedMap<String, Cached<P::Timetable>>,
+    versions: BTreeMap<String, i64>,
+    cached: BTreeMap<String, Cached<P::Timetable>>,
     /// The store's time at the last read, and when that read returned.
     clock: (u64, Instant),
     sweep: Sweep,
@@ -115,12 +114,12 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
             me,
             program,
             rng: fastrand::Rng::with_seed(seed),
-            members: SortedSet::new(),
+            members: BTreeSet::new(),
             ring: Arc::new(HashRing::new(1)),
-            declared: SortedMap::new(),
+            declared: BTreeMap::new(),
             edition: None,
-            versions: SortedMap::new(),
-            cached: SortedMap::new(),
+            versions: BTreeMap::new(),
+            cached: BTreeMap::new(),
             clock: (0, Instant::ZERO),
             sweep: Sweep::default(),
             wake: Some(Instant::ZERO),
@@ -208,7 +207,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
     fn on_read(&mut self, now: Instant, read: Schedules) {
         self.clock = (read.now_ms, now);
         if self.edition.replace(read.edition) != Some(read.edition) {
-            let keys: SortedSet<&String> = read.rows.iter().map(|row| &row.key).collect();
+            let keys: BTreeSet<&String> = read.rows.iter().map(|row| &row.key).collect();
             self.versions.retain(|key, _| keys.contains(key));
             self.cached.retain(|key, _| keys.contains(key));
         }
@@ -225,7 +224,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {
             self.call(ScheduleCall::Leases);
         } else {
-            self.declare(&SortedSet::new());
+            self.declare(&BTreeSet::new());
             self.proceed(now);
         }
     }
@@ -248,7 +247,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
 
     /// Queues edits to store this node's declarations if they take precedence, and to withdraw its
     /// former declarations. The nodes in `leased` count as live even if gossip does not know them.
-    fn declare(&mut self, leased: &SortedSet<NodeId>) {
+    fn declare(&mut self, leased: &BTreeSet<NodeId>) {
         let (me, now_ms) = (&self.me, self.clock.0);
         let is_live = |it: &NodeId| it == me || self.members.contains(it) || leased.contains(it);
         for (key, own) in self.declared.iter_mut() {

@@ -7,11 +7,10 @@
 //! them have to retry.
 
 use std::cmp::Reverse;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::net::IpAddr;
 
 use crate::bounds::MACHINE_NODES_MAX;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::transport::rates::Rates;
 
@@ -124,12 +123,12 @@ struct PhaseTable {
     free: usize,
     of_source_max: usize,
     /// The connection numbers of each address. No set is empty.
-    by_source: SortedMap<IpAddr, SortedSet<u64>>,
+    by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
 }
 
 impl PhaseTable {
     fn new(free: usize, of_source_max: usize) -> Self {
-        Self { free, of_source_max, by_source: SortedMap::new() }
+        Self { free, of_source_max, by_source: BTreeMap::new() }
     }
 
     fn insert(&mut self, new: InboundConnection) -> Option<InboundConnection> {

@@ -5,12 +5,11 @@
 //! sends back receipts, which acknowledge frames, and [`Progress`] uses them to detect a stalled
 //! stream. [`Backoffs`] delays the attempts to reconnect.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, NodeId};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
@@ -74,7 +73,7 @@ impl ParcelOutbox {
 
     /// Returns the payloads that have not been completely put into frames. The peer cannot have
     /// received them.
-    pub fn into_unsent(self) -> SortedMap<ParcelService, Vec<Vec<u8>>> {
+    pub fn into_unsent(self) -> BTreeMap<ParcelService, Vec<Vec<u8>>> {
         self.queues.into_iter().map(|(service, queue)| (service, queue.into())).collect()
     }
 
@@ -218,7 +217,7 @@ impl Progress {
 
 /// The peers whose streams have failed recently.
 #[derive(Debug, Default)]
-pub struct Backoffs(SortedMap<NodeId, Backoff>);
+pub struct Backoffs(BTreeMap<NodeId, Backoff>);
 
 #[derive(Debug)]
 struct Backoff {

@@ -67,11 +67,12 @@ impl Window {
 #[cfg(test)]
 mod tests {
 
+    use std::collections::BTreeSet;
+
     use proptest::prelude::*;
 
     use super::*;
     use crate::id::{Generation, NodeId};
-    use crate::sorted::SortedSet;
 
     fn sender(generation: usize) -> Sender {
         Sender { node: NodeId::new("a").unwrap(), generation: Generation(generation as u64) }
@@ -82,7 +83,7 @@ mod tests {
         fn sequence_number_is_accepted_once_unless_older_than_window(
             numbers in prop::collection::vec(0..200_u64, 0..400),
         ) {
-            let (mut window, mut passed) = (Window::default(), SortedSet::new());
+            let (mut window, mut passed) = (Window::default(), BTreeSet::new());
             for number in numbers.into_iter().map(|n| n * 1_000_003) {
                 let is_new = passed.range(number..).count() < REPLAY_WINDOW && passed.insert(number);
                 prop_assert_eq!(window.admit(number), is_new);

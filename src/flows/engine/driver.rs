@@ -5,6 +5,7 @@
 //! handler drops a step in such a turn, every replay drops that step in the same turn.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +19,6 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::flow::bounds::DROPPED_TRY_GRACE;
 use meshwork_protocol::flow::{Fault, FlowStop, StepError};
 use meshwork_protocol::job::encoding::FatalMistake;
-use meshwork_protocol::sorted::SortedMap;
 use tokio::task::coop::unconstrained;
 
 use super::requests::{AnyResult, REQUESTS, Request, Requests, Role, erase, restore};
@@ -92,7 +92,7 @@ struct Engine<'a> {
     tasks: Tasks,
     /// The steps that the handler has dropped, but that are still finishing a try or a store write.
     /// Queued steps wait until this is empty.
-    finishing: SortedMap<Arc<str>, Role>,
+    finishing: BTreeMap<Arc<str>, Role>,
     /// The steps that the handler dropped after an outside event, such as a timeout, and a timer
     /// for the grace period in which they can finish.
     grace: Option<(Vec<Arc<str>>, LocalBoxFuture<'static, ()>)>,
@@ -119,7 +119,7 @@ impl<'a> Engine<'a> {
             requests,
             queued: Vec::new(),
             tasks: Tasks::default(),
-            finishing: SortedMap::new(),
+            finishing: BTreeMap::new(),
             grace: None,
             stall: None,
             flush: None,
@@ -216,7 +216,9 @@ impl<'a> Engine<'a> {
             self.queued.append(new);
             let has_returned = self.handler.is_none();
             if has_returned || *is_continuing {
-                let ended = open.take_if(|_, it| has_returned || it.role == Role::Wait);
+                let ended = open
+                    .extract_if(.., |_, it| has_returned || it.role == Role::Wait)
+                    .collect::<Vec<_>>();
                 dropped.extend(ended.into_iter().map(|(name, it)| (name, it.role)));
             }
         }

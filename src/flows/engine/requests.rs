@@ -2,13 +2,13 @@
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::sorted::SortedMap;
 
 use crate::flows::engine::state::flow;
 use crate::handlers::context::JobContext;
@@ -56,7 +56,7 @@ pub(crate) struct Request {
 /// The state that the engine shares with the futures in the handler.
 #[derive(Default)]
 pub(crate) struct Requests {
-    pub(crate) open: SortedMap<Arc<str>, OpenStep>,
+    pub(crate) open: BTreeMap<Arc<str>, OpenStep>,
     /// The steps that the handler has requested in its current turn.
     pub(crate) new: Vec<Request>,
     /// The open steps that the handler has dropped in its current turn.

@@ -2,14 +2,13 @@
 //!
 //! Unlike `FuturesUnordered`, this set lets its owner act between any two polls, and remove a future.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
-use meshwork_protocol::sorted::SortedMap;
 
 use super::requests::AnyResult;
 
@@ -57,7 +56,7 @@ impl Wake for TaskWaker {
 
 #[derive(Default)]
 pub(super) struct Tasks {
-    all: SortedMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
+    all: BTreeMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
     woken: Arc<Woken>,
     /// The tasks that the current round has yet to poll.
     round: VecDeque<Arc<str>>,

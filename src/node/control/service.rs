@@ -1,6 +1,7 @@
 //! Handles the requests of the control [`protocol`](crate::node::control::protocol) for a running
 //! node, whether they arrive over a socket or a pipe.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,6 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::task::spawn;
-use meshwork_protocol::sorted::btree_map;
 use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
@@ -163,7 +163,7 @@ impl ControlService {
         let counts = timeout(COUNT_LIMIT, mesh.counts()).await;
         let store = counts.ok().and_then(Result::ok).map(|counts| {
             let row = |state: JobState| (state.name().into(), counts.of(state));
-            btree_map(JobState::ALL.map(row))
+            BTreeMap::from_iter(JobState::ALL.map(row))
         });
         let (overview, unserved, halted) = tokio::join!(
             timeout(COUNT_LIMIT, mesh.overviews().peek()),
@@ -187,15 +187,17 @@ impl ControlService {
             gossip: mesh.gossip_addr(),
             steal: mesh.steal_addr(),
             members: mesh.members().members.to_vec(),
-            round_trips_us: btree_map(round_trips.map(|(id, took)| (id, micros(took)))),
+            round_trips_us: BTreeMap::from_iter(round_trips.map(|(id, took)| (id, micros(took)))),
             health: mesh.health(),
             keys: KeyringSummary::of(&mesh.keyring()),
             insecure: mesh.is_insecure(),
             load: mesh.load(),
-            counters: btree_map(counters),
+            counters: BTreeMap::from_iter(counters),
             store,
-            unserved: btree_map(unserved.map(|it| (it.handler.to_string(), it.waiting))),
-            halted: btree_map(halted.map(|(handler, flows)| (handler.to_string(), flows))),
+            unserved: BTreeMap::from_iter(unserved.map(|it| (it.handler.to_string(), it.waiting))),
+            halted: BTreeMap::from_iter(
+                halted.map(|(handler, flows)| (handler.to_string(), flows)),
+            ),
             attention: overview.map(|it| it.attention.iter().map(problem).collect()),
             quarantined: mesh.quarantined().await,
             tenants: metrics.tenants,

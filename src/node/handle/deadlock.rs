@@ -1,5 +1,6 @@
 //! Checks a job's call to an actor for a [deadlock](meshwork_protocol::durable::deadlock).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,6 @@ use meshwork_protocol::durable::deadlock::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk,
 };
@@ -23,7 +23,7 @@ pub(crate) struct DeadlockWatch {
     store: StoreHandle,
     caller: Arc<JobSpec>,
     call: WaitingCall,
-    recorded: SortedSet<LimitTarget>,
+    recorded: BTreeSet<LimitTarget>,
     check_delay: Duration,
 }
 
@@ -34,7 +34,7 @@ impl DeadlockWatch {
             store,
             caller: caller.spec.clone(),
             call,
-            recorded: SortedSet::new(),
+            recorded: BTreeSet::new(),
             check_delay: DEADLOCK_CHECK_EVERY,
         }
     }

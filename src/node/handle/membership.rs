@@ -16,7 +16,6 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::load::Load;
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::sorted::btree_map;
 use meshwork_protocol::transport::keyring::Keyring;
 
 use super::mesh::{EVENTS_CAPACITY, Mesh};
@@ -97,14 +96,14 @@ impl Mesh {
     #[doc(alias = "rtt")]
     pub async fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let round_trips = self.0.wired.round_trips.send(ReadRoundTrips).await;
-        btree_map(round_trips.unwrap_or_default())
+        BTreeMap::from_iter(round_trips.unwrap_or_default())
     }
 
     /// Returns the load that each other member last reported by gossip. The values may be several
     /// protocol periods old.
     pub async fn loads(&self) -> BTreeMap<NodeId, Load> {
         let reports = self.0.wired.members.send(ReadLoads).await.unwrap_or_default();
-        btree_map(reports.into_iter().map(|report| (report.node, report.load)))
+        BTreeMap::from_iter(reports.into_iter().map(|report| (report.node, report.load)))
     }
 
     /// Pauses or resumes work stealing by this node.

@@ -2,7 +2,7 @@
 //! what the earlier steps acquired.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,7 +30,6 @@ use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::jobs::retention::Pruner;
 use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
@@ -77,11 +76,11 @@ pub(crate) struct AppParts {
     /// Whether a `TestMesh` runs the handlers in place of the node.
     pub(crate) is_under_test: bool,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
-    pub(crate) singletons: SortedMap<String, SingletonDefinition>,
+    pub(crate) singletons: BTreeMap<String, SingletonDefinition>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> HandlerRegistration + Send>>,
     /// The defaults of mesh-wide limits.
-    pub(crate) limits: SortedMap<LimitTarget, Limit>,
+    pub(crate) limits: BTreeMap<LimitTarget, Limit>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
@@ -99,9 +98,9 @@ impl Default for AppParts {
             handlers: Registrations::default(),
             is_under_test: false,
             hooks: Vec::new(),
-            singletons: SortedMap::new(),
+            singletons: BTreeMap::new(),
             blocking: Vec::new(),
-            limits: SortedMap::new(),
+            limits: BTreeMap::new(),
             #[cfg(target_os = "linux")]
             passes: None,
             #[cfg(target_os = "linux")]

@@ -1,5 +1,6 @@
 //! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,6 @@ use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
-use meshwork_protocol::sorted::SortedMap;
 
 use crate::setup::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
@@ -55,7 +55,7 @@ pub(crate) fn membership(
 pub(crate) fn host(
     config: &Config,
     (here, known): (HandlerSet, KnownHandlers),
-    (handlers, types): (&Handlers, SortedMap<HandlerName, Arc<str>>),
+    (handlers, types): (&Handlers, BTreeMap<HandlerName, Arc<str>>),
     sharing: Sharing,
 ) -> HostConfig {
     // Timers fire after half of `affinity_wait`, so a value below 2 ms would cause a busy loop.

@@ -1,7 +1,7 @@
 //! Collects the handlers that were registered with the builder, and validates them at startup.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
-use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::flows::context::FLOW;
@@ -55,10 +54,10 @@ pub(crate) struct RegisteredHandlers {
     pub(crate) all: HandlerSet,
     pub(crate) known: KnownHandlers,
     /// The limits of the handlers that have any.
-    pub(crate) limits: SortedMap<HandlerName, Limits>,
-    pub(crate) chunks: SortedMap<HandlerName, ChunkRule>,
+    pub(crate) limits: BTreeMap<HandlerName, Limits>,
+    pub(crate) chunks: BTreeMap<HandlerName, ChunkRule>,
     /// The name of the actor type that handles each message.
-    pub(crate) types: SortedMap<HandlerName, Arc<str>>,
+    pub(crate) types: BTreeMap<HandlerName, Arc<str>>,
     pub(crate) codecs: Arc<Codecs>,
 }
 
@@ -67,13 +66,13 @@ pub(crate) struct RegisteredHandlers {
 pub(crate) struct Registrations {
     pub(crate) here: Vec<HandlerRegistration>,
     /// The names of the handlers that only other nodes run.
-    pub(crate) elsewhere: SortedSet<String>,
+    pub(crate) elsewhere: BTreeSet<String>,
     /// The types of the shared values that `Mesh::provide` supplies after startup.
-    pub(crate) later: SortedSet<TypeId>,
+    pub(crate) later: BTreeSet<TypeId>,
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,
     /// The batch handlers and the messages of actors.
-    groups: SortedMap<String, HandlerGroup>,
+    groups: BTreeMap<String, HandlerGroup>,
     /// The job types that the builder was given, each with its `Job::NAME`.
     job_types: Vec<(&'static str, DataType)>,
 }
@@ -81,7 +80,7 @@ pub(crate) struct Registrations {
 impl Registrations {
     /// Returns the handlers that take a `PgTransaction`.
     #[cfg(feature = "postgres-no-provider")]
-    pub(crate) fn transactional(&self) -> SortedSet<HandlerName> {
+    pub(crate) fn transactional(&self) -> BTreeSet<HandlerName> {
         let handlers = self
             .here
             .iter()
@@ -142,10 +141,9 @@ impl Registrations {
         slots: usize,
     ) -> Result<RegisteredHandlers, StartError> {
         let mut handlers = Handlers::new();
-        let mut defaults = SortedMap::new();
-        let mut limits = SortedMap::new();
-        let (mut chunks, mut types, mut codecs) =
-            (SortedMap::new(), SortedMap::new(), Codecs::new());
+        let mut defaults = BTreeMap::new();
+        let mut limits = BTreeMap::new();
+        let (mut chunks, mut types, mut codecs) = (BTreeMap::new(), BTreeMap::new(), Codecs::new());
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
@@ -228,7 +226,7 @@ impl Registrations {
 fn check_group(
     job: &HandlerRegistration,
     group: &HandlerGroup,
-    all: &SortedMap<String, HandlerGroup>,
+    all: &BTreeMap<String, HandlerGroup>,
 ) -> Result<(), StartError> {
     let namesake = |name: &str, of: &DataType| {
         all.values().find_map(|it| match it {

@@ -28,7 +28,7 @@ use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::member::process::ProcessId;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::{Identify, LeaseOf, Reaped, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::Port;

@@ -1,5 +1,6 @@
 //! Validates a configuration, and parses its text values, before anything is started.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use meshwork_protocol::fair::TenantOptionsMap;
@@ -7,7 +8,6 @@ use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::bounds::SEEDS_MAX;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::transport::keyring::Keyring;
 
@@ -29,7 +29,7 @@ pub(crate) struct CheckedConfig {
     pub(crate) tenants: TenantOptionsMap,
     pub(crate) tags: Tags,
     pub(crate) queues: QueueSet,
-    pub(crate) queue_slots: SortedMap<Option<QueueName>, u32>,
+    pub(crate) queue_slots: BTreeMap<Option<QueueName>, u32>,
 }
 
 /// Checks everything that can be checked without the network.

@@ -1,9 +1,10 @@
 //! Validates the queues that a node is restricted to, and the cap on the slots that each queue may
 //! use.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::job::queue::NODE_QUEUES_MAX;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::{QueueSet, unless_default};
 
 use crate::setup::config::{Config, ConfigError, redacted};
@@ -21,7 +22,7 @@ pub(super) fn served(names: &[String]) -> Result<QueueSet, ConfigError> {
 /// wins.
 pub(super) fn caps(
     caps: &[(String, usize)],
-) -> Result<SortedMap<Option<QueueName>, u32>, ConfigError> {
+) -> Result<BTreeMap<Option<QueueName>, u32>, ConfigError> {
     check_number("the number of queue_slots", caps.len())?;
     let cap = |(name, slots): &(String, usize)| {
         let queue = queue("queue_slots", name)?;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;

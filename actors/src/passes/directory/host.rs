@@ -19,7 +19,7 @@ use meshwork_protocol::passes::layout::{Geometry, Layout};
 use meshwork_protocol::passes::recovery::PASS_SCAN_EVERY;
 use meshwork_protocol::passes::succession::{Occupant, RangeChoice};
 use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 
 use super::local_workers::LocalWorkers;
 use super::process::ProcessIdentity;

@@ -4,6 +4,7 @@
 //! attention increments that counter: a request to stop, a queued pass that must run alone, or a
 //! change in another worker's status.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, SeqCst};
@@ -11,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_protocol::passes::WorkerIndex;
 use meshwork_protocol::passes::exclusive_runs::{ClaimPause, ExclusiveRunStatus, next_status};
-use meshwork_protocol::sorted::SortedMap;
 
 use crate::passes::memory::Alarm;
 use crate::passes::memory::parking::wake;
@@ -32,7 +32,7 @@ pub(in crate::passes) struct LocalWorkers {
 
 #[derive(Debug, Default)]
 struct WorkerStatuses {
-    statuses: SortedMap<WorkerIndex, ExclusiveRunStatus>,
+    statuses: BTreeMap<WorkerIndex, ExclusiveRunStatus>,
     pause: Option<ClaimPause>,
     has_timekeeper: bool,
 }

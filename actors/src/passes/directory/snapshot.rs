@@ -11,7 +11,7 @@ use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::time::Instant;
 use serde::Serialize;
 

@@ -9,6 +9,7 @@
 //! live processes look dead. Opening also fails if either file belongs to another user, or if the
 //! pass file is from another boot and its locks are still held.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -19,15 +20,13 @@ use super::error::{OpenError, io_error};
 use super::map::{LocalFile, LockCommand, ProcessMark, lock_bytes};
 use super::trust::check_owner;
 
-use meshwork_protocol::sorted::SortedSet;
-
 /// The lock file, which has one lockable byte for each row of the worker and client tables.
 #[derive(Debug)]
 pub struct LockFile {
     file: OpenLocks,
     /// The bytes that are locked through this open file. The kernel would grant those locks a
     /// second time to the same open file, which would make their live holders look dead.
-    held: Mutex<SortedSet<u64>>,
+    held: Mutex<BTreeSet<u64>>,
     mark: ProcessMark,
 }
 

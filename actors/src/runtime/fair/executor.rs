@@ -2,7 +2,7 @@
 //! weight.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::Future;
 use std::hash::Hash;
@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use meshwork_protocol::fair::bounds::{TENANT_QUANTUM, TENANTS_IDLE_MAX};
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::sorted::SortedMap;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, SliceOutcome, Streak, defer};
@@ -127,7 +126,7 @@ pub struct FairExecutor<K = Tenant> {
 struct Spawned<K> {
     futures: Vec<(K, BoxedFuture)>,
     /// The number of unfinished futures per tenant, including those in `futures`.
-    counts: SortedMap<K, usize>,
+    counts: BTreeMap<K, usize>,
     count: usize,
     tenant_max: usize,
     max: usize,
@@ -155,7 +154,7 @@ impl<K: TenantKey> FairExecutor<K> {
     pub fn with_ledger(options: ExecutorOptions<K>, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
         let spawned = Rc::new(RefCell::new(Spawned {
             futures: Vec::new(),
-            counts: SortedMap::new(),
+            counts: BTreeMap::new(),
             count: 0,
             tenant_max: options.tenant_max,
             max: options.max,
@@ -164,7 +163,7 @@ impl<K: TenantKey> FairExecutor<K> {
         }));
         spawn(ExecutorTask {
             futures: FutureSet::new(true),
-            queues: SortedMap::new(),
+            queues: BTreeMap::new(),
             round: RoundRobin::new(options.quantum),
             woken: VecDeque::new(),
             spawned: Rc::downgrade(&spawned),
@@ -281,7 +280,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 struct ExecutorTask<K> {
     futures: FutureSet<BoxedFuture, K>,
     /// The run queues of tenants that have woken futures or unflushed usage.
-    queues: SortedMap<K, RunQueue<K>>,
+    queues: BTreeMap<K, RunQueue<K>>,
     round: RoundRobin<K>,
     woken: VecDeque<Arc<FutureWaker<K>>>,
     spawned: Weak<RefCell<Spawned<K>>>,

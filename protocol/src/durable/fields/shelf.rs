@@ -1,12 +1,13 @@
 //! Reads the *shelf*, a part of an actor's record in which nodes of version 0.1.3 stored unknown
 //! fields. The next change of the state moves those fields back into the state.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::tree::{JsonEdits, JsonTree};
 use crate::durable::bounds::PROBED_FIELDS_MAX;
-use crate::sorted::SortedSet;
 
 /// The fields on a record's shelf.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ struct ShelvedField {
 }
 
 impl ShelvedFields {
-    pub(in crate::durable) fn names(&self) -> SortedSet<String> {
+    pub(in crate::durable) fn names(&self) -> BTreeSet<String> {
         self.fields.iter().map(|it| it.name.clone()).collect()
     }
 

@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 
 /// The maximum nesting depth that is indexed. `serde_json` decodes nothing deeper.
 const DEPTH_MAX: usize = 128;

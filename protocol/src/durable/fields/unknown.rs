@@ -5,13 +5,15 @@
 //! have an alias, or be omitted when empty. Keeping such a field would resurrect an old value. A
 //! field is therefore unknown only if the type also does not read it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::value::RawValue;
 
 use super::items;
 use super::observer::Observations;
 use super::tree::{JsonEdits, JsonTree};
 use crate::durable::bounds::PROBED_FIELDS_MAX;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 
 /// The value that is put into a field to test whether a type reads that field. A typed field
 /// rejects it. An untyped field keeps it, so `MARK` appears in the encoded state.
@@ -77,20 +79,20 @@ pub(in crate::durable) struct Comparison<'a> {
     /// The field names that each struct accepted on the node that wrote the state.
     pub(in crate::durable) accepted_by_writer: &'a [Vec<String>],
     /// The names of the fields that were unknown to the node that wrote the state.
-    pub(in crate::durable) unknown_to_writer: &'a SortedSet<String>,
+    pub(in crate::durable) unknown_to_writer: &'a BTreeSet<String>,
 }
 
 /// Fields that disappear when a state is recoded, grouped by depth and name.
-type Dropped<'t, 'a> = SortedMap<(usize, &'t str), Vec<&'t JsonTree<'a>>>;
+type Dropped<'t, 'a> = BTreeMap<(usize, &'t str), Vec<&'t JsonTree<'a>>>;
 
 impl Comparison<'_> {
     /// Returns the unknown fields and their names. Fails if one of them seems to be renamed.
-    pub(in crate::durable) fn run(&self) -> Result<(UnknownFields, SortedSet<String>), String> {
+    pub(in crate::durable) fn run(&self) -> Result<(UnknownFields, BTreeSet<String>), String> {
         let (mut skipped, has_untyped) = (self.seen.skipped.take(), self.seen.has_untyped.get());
         if (skipped.is_empty() && !has_untyped) || self.stored.get() == self.recoded.get() {
             return Ok(Default::default());
         }
-        let (recoded, mut names) = (JsonTree::new(self.recoded, &[]), SortedSet::new());
+        let (recoded, mut names) = (JsonTree::new(self.recoded, &[]), BTreeSet::new());
         if has_untyped {
             skipped.extend(self.probe(&JsonTree::new(self.stored, &skipped), &recoded));
             skipped.order_by(Ord::cmp);
@@ -103,7 +105,7 @@ impl Comparison<'_> {
         &self,
         stored: &JsonTree<'_>,
         recoded: Option<&JsonTree<'_>>,
-        names: &mut SortedSet<String>,
+        names: &mut BTreeSet<String>,
     ) -> Result<UnknownFields, String> {
         let mut found = UnknownFields::default();
         let positions = recoded.map(|it| positions(stored, it, items::after_recoding));

@@ -213,7 +213,7 @@ impl Host {
             // The nudge makes up for any notifications of stored messages that the peer has missed.
             self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
         }
-        let calls = self.relayed.take_if(|_, (to, _)| to == node);
+        let calls = self.relayed.extract_if(.., |_, (to, _)| to == node).collect::<Vec<_>>();
         calls.into_iter().for_each(|(_, (_, call))| self.take_back(call));
         self.readers.invalidate_peer(self.now, node);
         self.resume_settled();

@@ -1,5 +1,6 @@
 //! The inputs and effects of a host.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::host_event::HostEvent;
-use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::flows::signals::PostSignal;
@@ -139,7 +139,7 @@ pub enum Effect {
     Nudge(NodeId, Nudge),
     /// Make the dispatcher reject new messages of exactly these tenants. Each value is the waiting
     /// time of the tenant's stored messages.
-    Shed(SortedMap<Tenant, Duration>),
+    Shed(BTreeMap<Tenant, Duration>),
     /// Answer a caller on this node.
     Reply(u64, Reply),
     /// Report an event.

@@ -4,6 +4,7 @@
 //! node's lease. A call that is not stored fails over at once. An id that the caller chose is
 //! therefore only looked up, and the call is stored first only if it may have caused a crash.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Host;
@@ -11,7 +12,6 @@ use super::actor::{Actor, ActorPhase, Novelty};
 use crate::durable::bounds::{REPEATS_SUSPECTED_FOR, TURN_MESSAGES_MAX};
 use crate::id::JobId;
 use crate::job::JobSpec;
-use crate::sorted::SortedSet;
 use crate::store::{JobRow, StoreResult};
 
 /// An id that is younger than this was created for its call.
@@ -42,14 +42,14 @@ impl Host {
     pub(super) fn look_up(&mut self, actor: &mut Actor) {
         let calls = actor.mailbox.iter().take(TURN_MESSAGES_MAX);
         let unchecked = calls.filter(|it| it.novelty == Novelty::Unchecked);
-        let ids: SortedSet<_> = unchecked.map(|it| it.job.id).collect();
+        let ids: BTreeSet<_> = unchecked.map(|it| it.job.id).collect();
         let units = ids.len();
         actor.phase = ActorPhase::LookingUp;
         self.lookups.push(self.now, &actor.key, ids, units);
     }
 
     pub(super) fn looked_up(&mut self, response: StoreResult<Vec<JobRow>>) {
-        let taken: SortedSet<JobId> = response.iter().flatten().map(|row| row.id).collect();
+        let taken: BTreeSet<JobId> = response.iter().flatten().map(|row| row.id).collect();
         let answers = response.map(|_| std::iter::repeat(()));
         for (key, mut ids, answer) in self.lookups.answered(self.now, answers) {
             self.with(&key, |_, actor| {

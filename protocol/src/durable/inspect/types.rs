@@ -1,12 +1,13 @@
 //! Finds the actor types in a store. Once many actors of a type are found, its remaining keys are
 //! skipped.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::bounds::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
 use super::query::{ActorQuery, split};
 use crate::id::Tenant;
-use crate::sorted::SortedMap;
 use crate::store::inspect::actors::{KeyPosition, ListKeys, after};
 
 /// The body of `GET /api/v1/actor-types`, whose fields the OpenAPI file describes.
@@ -29,7 +30,7 @@ pub struct TypeSearch {
     query: ActorQuery,
     /// Where the search continues, unless it has ended.
     from: Option<KeyPosition>,
-    types: SortedMap<String, ActorType>,
+    types: BTreeMap<String, ActorType>,
     units: usize,
 }
 
@@ -37,7 +38,7 @@ impl TypeSearch {
     /// Begins a search in one tenant, or in all.
     pub fn new(tenant: Option<Tenant>) -> Self {
         let query = ActorQuery { tenant, ..ActorQuery::new() };
-        Self { from: query.seek(KeyPosition::default()), query, types: SortedMap::new(), units: 0 }
+        Self { from: query.seek(KeyPosition::default()), query, types: BTreeMap::new(), units: 0 }
     }
 
     /// Returns the next request, unless the search is complete or has used up the work budget of
@@ -90,7 +91,7 @@ mod tests {
     /// Runs a search over generated keys, given as (tenant, prefix, count). Returns the result and
     /// the number of requests.
     fn search(tenant: Option<&str>, ranges: &[(&str, &str, usize)]) -> (Value, usize) {
-        let mut keys = SortedMap::<KeyPosition, bool>::new();
+        let mut keys = BTreeMap::<KeyPosition, bool>::new();
         for &(tenant, prefix, count) in ranges {
             keys.extend(
                 (0..count)

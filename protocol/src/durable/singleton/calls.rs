@@ -4,7 +4,7 @@
 //! most once. The location of a singleton is cached until it proves wrong, and all waiting calls share
 //! one read of the store.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::record::Holder;
@@ -12,7 +12,6 @@ use super::wire::{Reply, Request};
 use crate::id::NodeId;
 use crate::job::encoding::phrases::{ITS_REPLY_IS_INVALID, SINGLETON_MESSAGE_INVALID};
 use crate::machine::Machine;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StoreError;
 use crate::time::Instant;
 
@@ -172,10 +171,10 @@ struct LocationSearch {
 #[derive(Debug)]
 pub struct SingletonCalls<C> {
     next: u64,
-    calls: SortedMap<u64, SingletonCall<C>>,
-    deadlines: SortedSet<(Instant, u64)>,
-    nodes: SortedMap<String, NodeId>,
-    searches: SortedMap<String, LocationSearch>,
+    calls: BTreeMap<u64, SingletonCall<C>>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    nodes: BTreeMap<String, NodeId>,
+    searches: BTreeMap<String, LocationSearch>,
     effects: VecDeque<Effect<C>>,
 }
 

@@ -1,5 +1,6 @@
 //! The parts of a trace, and their redaction.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
@@ -9,7 +10,6 @@ use crate::classify;
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
 use crate::redaction::{ChildHandlers, Redact, Redactor};
-use crate::sorted::SortedMap;
 use crate::store::flows::mailbox::{Arrival, MailSource};
 
 /// The timeline of a flow's current run. A job without steps and signals has no bars.
@@ -27,7 +27,7 @@ pub struct Trace {
     pub cut_short: bool,
     /// The state of each child, by its id.
     #[serde(skip)]
-    pub child_states: SortedMap<String, JobState>,
+    pub child_states: BTreeMap<String, JobState>,
 }
 
 classify! { Trace:
@@ -147,8 +147,8 @@ pub struct Bar {
     /// The job id of the child or compensation, as long as that job is in the store.
     pub job: Option<JobId>,
     /// The number of children with each status.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub counts: SortedMap<BarStatus, usize>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub counts: BTreeMap<BarStatus, usize>,
     /// The consequences of a rewind to this step, if the flow allows one.
     pub rewind: Option<Rewinding>,
     /// The result of a step or a child, or the payload that a wait has received.
@@ -175,7 +175,7 @@ impl Bar {
             end_ms: Some(at_ms),
             due_ms: None,
             job: None,
-            counts: SortedMap::new(),
+            counts: BTreeMap::new(),
             rewind: None,
             value: None,
             error: None,

@@ -1,12 +1,14 @@
 //! The bars of a flow's children and compensations.
 
+use std::collections::BTreeMap;
+
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
 use crate::job::encoding::MailKind;
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::flows::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::trace::ChildEntry;
 use crate::store::{FoundJob, StepRecord};
@@ -20,8 +22,8 @@ const TRACED_CHILDREN_MAX: usize = 20;
 #[derive(Debug)]
 pub struct FamilyBars<'a> {
     parent: &'a HandlerName,
-    entries: SortedMap<&'a MailSource, Vec<&'a ChildEntry>>,
-    outcomes: SortedMap<MailSource, Vec<&'a RawValue>>,
+    entries: BTreeMap<&'a MailSource, Vec<&'a ChildEntry>>,
+    outcomes: BTreeMap<MailSource, Vec<&'a RawValue>>,
 }
 
 fn status(child: &ChildEntry) -> BarStatus {
@@ -40,7 +42,7 @@ impl<'a> FamilyBars<'a> {
         mailbox: &'a [ChildEntry],
         steps: &'a [StepRecord],
     ) -> Self {
-        let mut entries = SortedMap::<&MailSource, Vec<&ChildEntry>>::new();
+        let mut entries = BTreeMap::<&MailSource, Vec<&ChildEntry>>::new();
         for entry in mailbox {
             entries.entry(&entry.source).or_default().push(entry);
         }
@@ -123,7 +125,7 @@ impl<'a> FamilyBars<'a> {
 
     /// Fills in `bars` with the details of those jobs that are still in the store.
     pub fn complete(bars: &mut [Bar], jobs: &[FoundJob]) {
-        let jobs: SortedMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
+        let jobs: BTreeMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
         for bar in bars {
             let Some(job) = bar.job.take().and_then(|id| jobs.get(&id)) else { continue };
             (bar.job, bar.subject) = (Some(job.id), Some(job.handler.to_string()));

@@ -1,5 +1,6 @@
 //! Turns the steps, the mailbox and the attempts of a flow into its trace.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
 use crate::job::encoding::MailKind;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::inspect::bounds::TRACED_MAIL_MAX;
 use crate::store::inspect::trace::{ChildEntry, StepTimes};
@@ -27,7 +28,7 @@ pub struct Recording<'a> {
     /// The stored steps, with the batches of notes.
     pub steps: &'a [StepRecord],
     /// The times of the steps, by name.
-    pub times: &'a SortedMap<Arc<str>, StepTimes>,
+    pub times: &'a BTreeMap<Arc<str>, StepTimes>,
     /// The mailbox.
     pub mailbox: &'a [ChildEntry],
     /// The last unsuccessful attempts.
@@ -37,7 +38,7 @@ pub struct Recording<'a> {
     /// The step at which the last attempt has failed, unless the flow has resumed since.
     pub failed_step: Option<FailedStep>,
     /// The mailbox sources of the children whose families prevent a rewind.
-    pub busy: &'a SortedSet<MailSource>,
+    pub busy: &'a BTreeSet<MailSource>,
     /// Whether the store would refuse to retry the job.
     pub is_retry_refused: bool,
 }
@@ -48,7 +49,7 @@ impl Recording<'_> {
         let (family, steps) =
             (FamilyBars::new(&self.job.handler, self.mailbox, self.steps), located(self.steps));
         let rewinds = self.rewinds(&steps, &family);
-        let (mut bars, mut names, mut at_ms) = (Vec::new(), SortedSet::new(), 0);
+        let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
         for LocatedStep { step, rewinds_from, work, .. } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
@@ -189,7 +190,7 @@ impl Recording<'_> {
     /// that were read.
     fn signals(&self) -> Vec<Bar> {
         let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
-        let mut answers = SortedMap::<MailSource, usize>::new();
+        let mut answers = BTreeMap::<MailSource, usize>::new();
         for answer in self.steps.iter().filter_map(arrival) {
             *answers.entry(answer.source).or_default() += 1;
         }
@@ -323,12 +324,12 @@ mod tests {
             job: &job,
             run,
             steps,
-            times: &SortedMap::new(),
+            times: &BTreeMap::new(),
             mailbox,
             errors: &[],
             attempts: &[],
             failed_step: None,
-            busy: &SortedSet::new(),
+            busy: &BTreeSet::new(),
             is_retry_refused: false,
         };
         recording.trace()

@@ -12,12 +12,12 @@
 //! Escalating by a job's age alone would not work. A job can be old before its owner is notified,
 //! if the job was enqueued in a long transaction or was found only by a poll.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::routing::router::Router;
-use crate::sorted::SortedMap;
 use crate::store::jobs::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
 use crate::time::Instant;
 
@@ -45,7 +45,7 @@ struct ReportedOwner {
 #[derive(Debug, Default)]
 pub(crate) struct ReservedJobs {
     wait: Duration,
-    owners: SortedMap<NodeId, ReportedOwner>,
+    owners: BTreeMap<NodeId, ReportedOwner>,
     /// Whether an owner's jobs have waited for `wait`.
     is_overdue: bool,
     /// The earliest time at which a claim is worthwhile, if the node needs work.
@@ -84,12 +84,12 @@ impl ReservedJobs {
         left: Vec<ReservedRange>,
         (got, need): (usize, usize),
         may_overflow: bool,
-    ) -> (SortedMap<NodeId, i16>, Option<Route>) {
+    ) -> (BTreeMap<NodeId, i16>, Option<Route>) {
         let (was_overdue, is_satisfied) = (self.is_overdue, got >= need);
         let has_reserved = !left.is_empty();
         self.owners.retain(|node, _| left.iter().any(|range| range.node == *node));
         let may_overflow = may_overflow && now >= self.overflow_at;
-        let (mut ranges, mut nudges) = (Vec::new(), SortedMap::<NodeId, i16>::new());
+        let (mut ranges, mut nudges) = (Vec::new(), BTreeMap::<NodeId, i16>::new());
         let mut longest = Duration::ZERO;
         for range in left {
             if !router.peers().shares_a_handler_with(&range.node) {

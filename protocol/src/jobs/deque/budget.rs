@@ -7,9 +7,10 @@
 //! advance. An urgent job goes to the executor even if there is no credit for it. In that case, the
 //! executor later grants one credit fewer.
 
+use std::collections::BTreeMap;
+
 use crate::job::ClaimedJob;
 use crate::jobs::executor::DepartedJob;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The credits that are set aside for one store request in flight, because it may start jobs.
@@ -26,7 +27,7 @@ pub(super) struct CreditReservation {
 pub(super) struct StartBudget {
     credits: usize,
     /// The number of reservations, by the time at which they were made.
-    reservations: SortedMap<Instant, usize>,
+    reservations: BTreeMap<Instant, usize>,
     /// The credits that the reservations hold.
     reserved: usize,
     in_executor: usize,

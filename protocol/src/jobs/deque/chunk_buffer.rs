@@ -4,7 +4,7 @@
 //! jobs until it is full or goes to the executor. While the buffer holds [`CHUNK_BUFFERED_MAX`]
 //! jobs or more, all chunks are due.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::bounds::CHUNK_JOBS_MAX;
 use crate::jobs::executor::ChunkRule;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use crate::time::Instant;
 
@@ -47,12 +46,12 @@ impl PendingChunk {
 /// The chunks that have not gone to the executor, each with a number.
 #[derive(Debug, Default)]
 pub(super) struct ChunkBuffer {
-    rules: SortedMap<HandlerName, ChunkRule>,
-    chunks: SortedMap<u64, PendingChunk>,
+    rules: BTreeMap<HandlerName, ChunkRule>,
+    chunks: BTreeMap<u64, PendingChunk>,
     last_number: u64,
     /// For each chunk key, the number of the chunk that still accepts jobs.
-    open: SortedMap<ChunkKey, u64>,
-    by_due: SortedSet<(Instant, u64)>,
+    open: BTreeMap<ChunkKey, u64>,
+    by_due: BTreeSet<(Instant, u64)>,
     by_job: HashMap<JobId, u64>,
     bytes: usize,
     now: Instant,
@@ -61,11 +60,11 @@ pub(super) struct ChunkBuffer {
 }
 
 impl ChunkBuffer {
-    pub(super) fn new(rules: SortedMap<HandlerName, ChunkRule>) -> Self {
+    pub(super) fn new(rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
         Self { rules, ..Self::default() }
     }
 
-    pub(super) fn handlers(&self) -> SortedSet<HandlerName> {
+    pub(super) fn handlers(&self) -> BTreeSet<HandlerName> {
         self.rules.keys().cloned().collect()
     }
 
@@ -147,8 +146,8 @@ impl ChunkBuffer {
 
     /// For each job with permits, returns the earliest time at which the job may have to release
     /// them. A chunk that is not yet due is assumed to become due at `now`.
-    pub(super) fn permit_deadlines(&self, now: Instant) -> SortedMap<JobId, Instant> {
-        let mut deadlines = SortedMap::new();
+    pub(super) fn permit_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
+        let mut deadlines = BTreeMap::new();
         for chunk in self.chunks.values() {
             let due_at = if chunk.due_at <= self.now { chunk.due_at } else { now };
             deadlines.extend(chunk.jobs.iter().filter_map(|it| {

@@ -30,7 +30,7 @@ mod steals;
 mod tests;
 mod unlinked;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,7 +66,6 @@ use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::routing::peers::Peers;
 use crate::routing::router::Router;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Retake;
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -175,7 +174,7 @@ pub struct Dispatcher {
     /// Whether this node has accepted a job whose handler no member was known to have.
     unplaced: bool,
     /// The handlers whose jobs the host of durable actors runs, if the node has a host.
-    hosted: Option<SortedSet<HandlerName>>,
+    hosted: Option<BTreeSet<HandlerName>>,
 
     // The jobs that the node holds.
     deque: Deque,
@@ -253,7 +252,7 @@ impl Dispatcher {
             closed: false,
             config,
             router: Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), peers)),
-            roles: Roles::new(owner.node.clone(), &here, &SortedMap::new()),
+            roles: Roles::new(owner.node.clone(), &here, &BTreeMap::new()),
             placement: JobPlacement::new(owner.node.clone(), here, handlers, seed),
             nudges: Nudges::default(),
             unserved: UnservedWatch::default(),
@@ -464,7 +463,7 @@ impl Dispatcher {
         self.placement.runners().here().runs(job)
     }
 
-    fn members(&mut self, now: Instant, others: SortedMap<NodeId, PeerProfile>) {
+    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, PeerProfile>) {
         self.roles = Roles::new(self.owner.node.clone(), self.placement.runners().here(), &others);
         self.unserved.set_poller(now, self.roles.watches_unserved());
         let digests = others.into_iter().map(|(node, other)| (node, other.handlers)).collect();

@@ -3,6 +3,8 @@
 //! Together with the deque's per-node limits, these conditions determine both the [`Obstacle`] of a
 //! single job and the list of [`Exclusion`]s that a claim skips.
 
+use std::collections::BTreeSet;
+
 use super::last_retries::LastRetries;
 use super::suspect_routing::SuspectRouting;
 use crate::fair::BlockedKinds;
@@ -11,7 +13,6 @@ use crate::job::JobSpec;
 use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::jobs::quarantine::Quarantine;
 use crate::routing::peers::Peers;
-use crate::sorted::SortedSet;
 
 /// The conditions that currently exclude jobs from this node.
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ pub(super) struct Exclusions {
     /// The pairs of tenant and handler that have a job which blocks one of the executor's threads.
     pub(super) blocking: BlockedKinds,
     /// The handlers for which the node has no database connection.
-    pub(super) unconnected: SortedSet<HandlerName>,
+    pub(super) unconnected: BTreeSet<HandlerName>,
     pub(super) quarantine: Quarantine,
     pub(super) suspect_routing: SuspectRouting,
     pub(super) last_retries: LastRetries,

@@ -4,6 +4,7 @@
 //! node can take a job at once. The other preferred nodes can take it once it has been queued for
 //! half of `affinity_wait`, and any thief after the full `affinity_wait`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
@@ -11,7 +12,6 @@ use crate::id::NodeId;
 use crate::jobs::bounds::WORK_AHEAD;
 use crate::member::load::Load;
 use crate::routing::router::{KEY_NODES, Router, rank};
-use crate::sorted::SortedMap;
 use crate::store::HandlerQueue;
 use crate::time::{Instant, micros};
 
@@ -82,8 +82,8 @@ impl KeyedSteals<'_> {
     /// For each node that follows on the hash ring, counts the jobs that became stealable for it
     /// within the last half of `wait`. This includes nodes that have not asked to be notified of
     /// new work.
-    pub(super) fn newly_available(&self, deque: &Deque) -> SortedMap<NodeId, u32> {
-        let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), SortedMap::new());
+    pub(super) fn newly_available(&self, deque: &Deque) -> BTreeMap<NodeId, u32> {
+        let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), BTreeMap::new());
         for entry @ DequeEntry { job, .. } in deque.stealable_entries() {
             let Some(key) = job.spec.key.as_deref() else { continue };
             let of = HandlerQueue::of(&job.spec);

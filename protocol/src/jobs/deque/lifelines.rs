@@ -114,9 +114,10 @@ pub fn lifelines_of(me: usize, ids: &[NodeId]) -> Vec<NodeId> {
 #[cfg(test)]
 mod tests {
 
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::jobs::deque::fixtures::{at_ms, node};
-    use crate::sorted::SortedSet;
 
     fn ids(n: usize) -> Vec<NodeId> {
         (0..n).map(|i| node(&format!("n{i:03}"))).collect()
@@ -187,7 +188,7 @@ mod tests {
         assert_eq!(lifelines_of(0, &ids(1)), []);
         for n in 2..70 {
             let ids = ids(n);
-            let mut reached = SortedSet::from([ids[0].clone()]);
+            let mut reached = BTreeSet::from([ids[0].clone()]);
             let mut hops = 0;
             while reached.len() < n {
                 let next: Vec<NodeId> = reached

@@ -7,11 +7,12 @@
 //! A backlog is assumed to be under the limits of its last claimed job, or else of its first job.
 //! It is *blocked* while one of those limits is reached.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::tenants::Limited;
 use crate::fair::NodeGates;
 use crate::fair::bounds::TENANT_ACTIVE_FOR;
 use crate::id::Tenant;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The most tenants that are remembered. Each adds a step to every claim.
@@ -19,9 +20,9 @@ const LIMITED_BACKLOGS_MAX: usize = 32;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LimitedBacklogs {
-    limits: SortedMap<Tenant, Limited>,
+    limits: BTreeMap<Tenant, Limited>,
     /// The tenants that were blocked when the last claim was sent, or have stored a job since.
-    missed: SortedSet<Tenant>,
+    missed: BTreeSet<Tenant>,
     suspended_until: Option<Instant>,
 }
 

@@ -1,11 +1,10 @@
 //! Batches nudges, which notify a peer that the store has jobs for it. Jobs that arrive close
 //! together share one nudge.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::NodeId;
 use crate::jobs::bounds::NUDGE_PAUSE;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
 
@@ -16,7 +15,7 @@ use crate::wire::nudge::Nudge;
 pub(super) struct Nudges {
     /// For each peer, one pending nudge for due jobs and one for delayed jobs. Merging the two
     /// would lose the due time of the delayed jobs.
-    pausing: SortedMap<NodeId, [Option<Nudge>; 2]>,
+    pausing: BTreeMap<NodeId, [Option<Nudge>; 2]>,
     /// The time at which each peer can be nudged again. The queue is sorted, because the delay is
     /// always the same.
     ends: VecDeque<(Instant, NodeId)>,

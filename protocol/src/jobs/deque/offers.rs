@@ -5,7 +5,7 @@
 //! offer is first open, then being retaken, and then removed. The thief's report of the jobs that
 //! it took (the *settlement*) counts only while the offer is open.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
@@ -14,7 +14,6 @@ use crate::id::{FencingToken, JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
 use crate::jobs::bounds::{INLINE_ARGUMENT_BYTES_MAX, OFFER_INLINE_BYTES_MAX};
 use crate::member::load::LoadReport;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::stream::{Offer, OfferedJob};
 
@@ -40,8 +39,8 @@ struct PendingOffer {
 #[derive(Clone, Debug, Default)]
 pub struct InTransit {
     last_offer: u64,
-    offers: SortedMap<u64, PendingOffer>,
-    deadlines: SortedSet<(Instant, u64)>,
+    offers: BTreeMap<u64, PendingOffer>,
+    deadlines: BTreeSet<(Instant, u64)>,
     /// The number of offers that contain each job. It exceeds 1 if the node lost the claim and
     /// claimed the job again.
     offered: HashMap<JobId, usize>,

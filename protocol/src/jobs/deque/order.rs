@@ -31,7 +31,7 @@
 //! thief cannot run.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::limited_backlogs::LimitedBacklogs;
@@ -42,7 +42,7 @@ use super::tenants::{
 use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
@@ -82,10 +82,10 @@ fn class_of(entry: &DequeEntry) -> usize {
 pub struct Deque {
     front_every: u32,
     front_age_max: Duration,
-    classes: [SortedMap<DequeSortKey, DequeEntry>; CLASSES],
+    classes: [BTreeMap<DequeSortKey, DequeEntry>; CLASSES],
     by_id: HashMap<JobId, DequeLocation>,
     /// The number of stealable jobs by handler and queue. Entries are removed at 0.
-    stealable: SortedMap<HandlerQueue, usize>,
+    stealable: BTreeMap<HandlerQueue, usize>,
     /// The number of stealable jobs that have a routing key.
     keyed: usize,
     /// The number of queued jobs that hold a permit which other jobs are waiting for.
@@ -100,7 +100,7 @@ pub struct Deque {
     owed_pause: Option<i16>,
     limited_backlogs: LimitedBacklogs,
     /// The tenants that are deferred so that some slots stay free for other tenants.
-    crowding: SortedSet<Tenant>,
+    crowding: BTreeSet<Tenant>,
     /// The number of consecutive pops that overtook the oldest job.
     overtaking: u32,
 }
@@ -115,7 +115,7 @@ impl Deque {
             front_age_max,
             classes: Default::default(),
             by_id: HashMap::new(),
-            stealable: SortedMap::new(),
+            stealable: BTreeMap::new(),
             keyed: 0,
             scarce: 0,
             popped: HashSet::new(),
@@ -125,7 +125,7 @@ impl Deque {
             pause: DequePause::default(),
             owed_pause: None,
             limited_backlogs: LimitedBacklogs::default(),
-            crowding: SortedSet::new(),
+            crowding: BTreeSet::new(),
             overtaking: 0,
         }
     }
@@ -163,7 +163,7 @@ impl Deque {
 
     /// Iterates over all jobs.
     pub fn entries(&self) -> impl Iterator<Item = &DequeEntry> {
-        self.classes.iter().flat_map(SortedMap::values)
+        self.classes.iter().flat_map(BTreeMap::values)
     }
 
     /// Iterates over the stealable jobs.
@@ -383,7 +383,7 @@ impl Deque {
             self.tenants.set_position(&tenant, self.shares.position(&tenant));
         }
         let has_room = |tenant: &Tenant| !self.shares.must_leave_room(tenant);
-        let resumed = self.crowding.take_if(has_room);
+        let resumed = self.crowding.extract_if(.., has_room).collect::<Vec<_>>();
         self.follow_deferrals(&resumed);
         while let Some((tenant, _)) = self.tenants.next(&self.gates)
             && self.must_leave_room(tenant)
@@ -470,7 +470,7 @@ impl Deque {
         if jobs.is_empty() {
             return false;
         }
-        let mut counts = SortedMap::<&Tenant, (u32, i16)>::new();
+        let mut counts = BTreeMap::<&Tenant, (u32, i16)>::new();
         for spec in jobs.iter().map(|job| &job.spec) {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
@@ -577,7 +577,7 @@ impl Deque {
         if self.is_paused() {
             // Each deferred tenant keeps its oldest job, because that job has already had its turn
             // in the store's round robin of tenants.
-            let mut kept = SortedSet::new();
+            let mut kept = BTreeSet::new();
             jobs.reverse();
             jobs.retain(|job| {
                 let tenant = &self.classes[job.class][&job.sort_key].job.spec.tenant;
@@ -709,7 +709,7 @@ impl Deque {
             self.classes[at.class][&at.sort_key].job.spec.handler == job.handler
         };
         let limited = self.limited(job);
-        let sort_keys: SortedSet<DequeSortKey> = self
+        let sort_keys: BTreeSet<DequeSortKey> = self
             .tenants
             .jobs(&job.tenant, &limited)
             .filter(has_handler)
@@ -1058,7 +1058,7 @@ mod tests {
         fn steal(&mut self, max: usize) -> Vec<DequeEntry> {
             let mut jobs: Vec<_> = self.jobs.iter().filter(|e| !e.job.spec.pinned).collect();
             jobs.sort_by_key(|e| (e.queued_at, e.job.spec.id));
-            let mut before = SortedMap::<_, usize>::new();
+            let mut before = BTreeMap::<_, usize>::new();
             let mut interleaved = Vec::new();
             for e in jobs {
                 let level = (e.owned, Reverse(e.job.spec.priority));

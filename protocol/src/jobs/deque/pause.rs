@@ -6,10 +6,10 @@
 //! tenants. The pause ends when a claim returns jobs or finds the store empty, and after
 //! [`TENANT_PAUSE_MAX`] at the latest.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::id::Tenant;
-use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// The longest time that a deque pauses while other tenants' jobs are being claimed. The claim
@@ -19,14 +19,14 @@ const TENANT_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The current or most recent pause of the deque.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DequePause {
-    tenants: SortedSet<Tenant>,
+    tenants: BTreeSet<Tenant>,
     /// The deadline of an active pause, or the time at which the pause ended.
     until: Instant,
     is_active: bool,
 }
 
 impl DequePause {
-    pub(super) fn new(now: Instant, tenants: SortedSet<Tenant>) -> Self {
+    pub(super) fn new(now: Instant, tenants: BTreeSet<Tenant>) -> Self {
         Self { tenants, until: now + TENANT_PAUSE_MAX, is_active: true }
     }
 
@@ -50,9 +50,9 @@ impl DequePause {
     }
 
     /// Ends the pause, and returns the tenants that it deferred.
-    pub(super) fn end(&mut self, now: Instant) -> SortedSet<Tenant> {
+    pub(super) fn end(&mut self, now: Instant) -> BTreeSet<Tenant> {
         if !std::mem::take(&mut self.is_active) {
-            return SortedSet::new();
+            return BTreeSet::new();
         }
         self.until = now;
         self.tenants.clone()

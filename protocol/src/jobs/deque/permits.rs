@@ -13,6 +13,7 @@
 //! A node whose claims skip a tenant cannot tell whether that tenant's jobs are next in line for a
 //! permit. It therefore regularly lets its peers claim a freed permit first.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
@@ -21,7 +22,6 @@ use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::executor::DepartedJob;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// How long a node keeps its deque short after claiming a job under a mesh-wide limit. This spans
@@ -109,7 +109,7 @@ pub(crate) struct PermitTracker {
     check_at: Option<Instant>,
     /// The jobs to which claims have left permits, by lane and job. If a lane uses its permits,
     /// each claim reports a different job, so no job's checks add up.
-    rivals: SortedMap<(HandlerQueue, u64), Yield>,
+    rivals: BTreeMap<(HandlerQueue, u64), Yield>,
 }
 
 impl PermitTracker {
@@ -195,7 +195,7 @@ impl PermitTracker {
     }
 
     /// Returns the lanes to which a claim leaves no permits.
-    pub(crate) fn overtaken(&mut self, now: Instant) -> SortedSet<HandlerQueue> {
+    pub(crate) fn overtaken(&mut self, now: Instant) -> BTreeSet<HandlerQueue> {
         // Rivals are forgotten only by age. A claim that reports no rival does not prove that there
         // is none, because the claim may not have reached the limit.
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };

@@ -1,11 +1,12 @@
 //! Finds the queued jobs that a node will not start soon, and that its unlinked peers cannot steal.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
 use crate::id::JobId;
-use crate::sorted::{OrderBy, SortedSet};
+use crate::sort::OrderBy;
 use crate::time::Instant;
 
 /// How often a node with unlinked peers checks that its deque is making progress. The interval
@@ -41,7 +42,7 @@ impl Surplus {
         now: Instant,
         started: u64,
         deque: &Deque,
-    ) -> Option<SortedSet<JobId>> {
+    ) -> Option<BTreeSet<JobId>> {
         let (since, before) = self.since.take_if(|(at, _)| *at + SURPLUS_CHECK_EVERY <= now)?;
         let (held_up, mut ready): (Vec<&DequeEntry>, Vec<&DequeEntry>) = deque
             .stealable_entries()

@@ -7,12 +7,11 @@
 //! capped queue has its own rotation, so that it can also be skipped as a whole.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::NodeGates;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// A job's arrival time, then its id, which sorts by creation time. A job that returns from an
@@ -58,8 +57,8 @@ impl Limited {
 /// A tenant's jobs that are under the same handler and queue limits. Never empty.
 #[derive(Clone, Debug, Default)]
 struct TenantSubqueue {
-    classes: [SortedSet<DequeSortKey>; CLASSES],
-    by_age: SortedMap<Age, DequeLocation>,
+    classes: [BTreeSet<DequeSortKey>; CLASSES],
+    by_age: BTreeMap<Age, DequeLocation>,
 }
 
 impl TenantSubqueue {
@@ -95,7 +94,7 @@ impl TenantSubqueue {
 /// The jobs of one tenant. Never empty.
 #[derive(Clone, Debug)]
 pub(super) struct TenantJobs {
-    queues: SortedMap<Limited, TenantSubqueue>,
+    queues: BTreeMap<Limited, TenantSubqueue>,
     len: usize,
     rank: TenantRank,
     /// Whether the tenant is below its limits.
@@ -136,7 +135,7 @@ impl TenantJobs {
     /// Returns the newest job of the lowest priority.
     fn coldest(&self) -> Option<DequeLocation> {
         let classes = self.queues.values().flat_map(|queue| queue.classes.iter().enumerate());
-        let last = |(class, sort_keys): (usize, &SortedSet<DequeSortKey>)| {
+        let last = |(class, sort_keys): (usize, &BTreeSet<DequeSortKey>)| {
             Some((class, *sort_keys.last()?))
         };
         let coldest = classes.filter_map(last).max_by_key(|(_, sort_key)| *sort_key);
@@ -157,9 +156,9 @@ impl TenantJobs {
 #[derive(Clone, Debug, Default)]
 struct Rotation {
     /// The tenants in serving order: by highest priority, then by position.
-    by_rank: SortedSet<((Reverse<i16>, TenantRank), Tenant)>,
+    by_rank: BTreeSet<((Reverse<i16>, TenantRank), Tenant)>,
     /// The tenants, ordered by their oldest jobs.
-    oldest: SortedSet<(Age, Tenant)>,
+    oldest: BTreeSet<(Age, Tenant)>,
     jobs: usize,
 }
 
@@ -174,7 +173,7 @@ struct RotationEntry {
 
 /// Changes a tenant's entry in the rotation of `of`. `None` means that the tenant is not in it.
 fn update_rotation(
-    rotations: &mut SortedMap<Limited, Rotation>,
+    rotations: &mut BTreeMap<Limited, Rotation>,
     (tenant, of): (&Tenant, &Limited),
     old: Option<RotationEntry>,
     new: Option<RotationEntry>,
@@ -193,7 +192,7 @@ fn update_rotation(
 }
 
 fn replace_key<K: Ord>(
-    index: &mut SortedSet<(K, Tenant)>,
+    index: &mut BTreeSet<(K, Tenant)>,
     [old, new]: [Option<K>; 2],
     tenant: &Tenant,
 ) {
@@ -208,8 +207,8 @@ fn replace_key<K: Ord>(
 /// The queued jobs by tenant, and the tenants' rotations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantIndex {
-    by_tenant: SortedMap<Tenant, TenantJobs>,
-    rotations: SortedMap<Limited, Rotation>,
+    by_tenant: BTreeMap<Tenant, TenantJobs>,
+    rotations: BTreeMap<Limited, Rotation>,
     /// The last sequence number used to break ties.
     count: u64,
 }
@@ -250,7 +249,7 @@ impl TenantIndex {
     }
 
     /// Returns the tenants whose highest startable priority is at most `priority`.
-    pub(super) fn up_to(&self, priority: i16, gates: &NodeGates) -> SortedSet<Tenant> {
+    pub(super) fn up_to(&self, priority: i16, gates: &NodeGates) -> BTreeSet<Tenant> {
         let is_below = |of_tenant: &TenantJobs| {
             of_tenant.level(gates).is_some_and(|level| level.0 <= priority)
         };
@@ -291,7 +290,7 @@ impl TenantIndex {
         let of_tenant = self.by_tenant.entry(tenant.clone()).or_insert_with(|| {
             self.count += 1;
             let (rank, is_open) = ((join(), self.count), gates.is_open_to(tenant));
-            TenantJobs { queues: SortedMap::new(), len: 0, rank, is_open }
+            TenantJobs { queues: BTreeMap::new(), len: 0, rank, is_open }
         });
         let rank = of_tenant.open_rank();
         let queue = of_tenant.queues.entry(of.clone()).or_default();

@@ -13,13 +13,13 @@
 //! unserved polls just as often, to notice when that handler's jobs are cancelled. All other nodes
 //! poll a tenth as often.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::HandlerName;
 use crate::job::handlers::HandlersDigest;
 use crate::jobs::notice::Notice;
 use crate::member::Member;
-use crate::sorted::SortedMap;
 use crate::store::{LeaseRow, UnservedHandler};
 use crate::time::Instant;
 
@@ -74,7 +74,7 @@ pub fn add_newcomers(
 /// Schedules the queries for unserved handlers, and keeps the last result.
 #[derive(Debug, Default)]
 pub struct UnservedWatch {
-    known: SortedMap<HandlerName, u64>,
+    known: BTreeMap<HandlerName, u64>,
     wanted: bool,
     asked: bool,
     not_before: Instant,

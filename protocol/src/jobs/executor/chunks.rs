@@ -4,11 +4,11 @@
 //! jobs, its *bearer*, holds that credit and the slot. When the bearer leaves, it passes both to
 //! another job of the chunk.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::report::Serial;
 use crate::job::Claim;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The size and the waiting time at which a batch handler's chunk is ready to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct ChunkPosition {
 
 /// The remaining jobs of each chunk. A chunk is identified by the serial number of its first job.
 #[derive(Debug, Default)]
-pub(super) struct Chunks(SortedMap<Serial, SortedSet<Serial>>);
+pub(super) struct Chunks(BTreeMap<Serial, BTreeSet<Serial>>);
 
 impl Chunks {
     pub(super) fn add(&mut self, chunk: Serial, job: Serial) {

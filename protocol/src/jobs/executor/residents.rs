@@ -5,11 +5,10 @@
 //! flow that is not allowed to stay in memory is suspended instead, so staying is only an
 //! optimization.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::report::Serial;
 use crate::job::{ClaimedJob, Permit};
-use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// The maximum number of flows that wait in a node's memory, for each of its slots.
@@ -17,7 +16,7 @@ const RESIDENTS_PER_SLOT: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Residents {
-    all: SortedSet<Serial>,
+    all: BTreeSet<Serial>,
     /// The resident flows that wait for a slot, and since when, oldest first.
     resuming: VecDeque<(Instant, Serial)>,
 }

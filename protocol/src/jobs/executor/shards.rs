@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::fair::BlockedKinds;
 use crate::id::Tenant;
 use crate::job::JobSpec;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 
 #[derive(Debug)]
 pub(super) struct Shards(Vec<ShardStatus>);
@@ -106,9 +106,10 @@ impl Shards {
 #[cfg(test)]
 mod tests {
 
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::jobs::deque::fixtures::{handler, spec};
-    use crate::sorted::SortedMap;
 
     fn tenant(n: usize) -> Tenant {
         Tenant::new(format!("t{n}")).unwrap()
@@ -117,7 +118,7 @@ mod tests {
     #[test]
     fn tenants_get_stable_and_evenly_spread_shard_subsets() {
         let shards = Shards::new(8);
-        let mut choices = SortedMap::<Vec<usize>, usize>::new();
+        let mut choices = BTreeMap::<Vec<usize>, usize>::new();
         for n in 0..7_000 {
             let mut own = shards.of(&tenant(n));
             assert_eq!(own, shards.of(&tenant(n)));

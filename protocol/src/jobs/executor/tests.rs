@@ -18,7 +18,7 @@ fn executor(slots: usize) -> Executor {
 
 pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     let policy = RetryPolicy { backoff: Duration::from_millis(8), ..RetryPolicy::default() };
-    let policies = SortedMap::from([(spec(0).handler, policy)]);
+    let policies = BTreeMap::from([(spec(0).handler, policy)]);
     Executor::new(ExecutorConfig { slots, shards, policies })
 }
 

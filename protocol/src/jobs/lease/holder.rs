@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,6 @@ use crate::jobs::audit::Audit;
 use crate::machine::Machine;
 use crate::member::MemberState;
 use crate::member::links::{LinkObservation, LinkReport, Links};
-use crate::sorted::SortedSet;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -385,7 +384,7 @@ impl LeaseHolder {
     /// members can run them.
     fn nudge_all(&mut self, nudge: Nudge) {
         let unlinked = self.link_watch.links().unlinked().map(|(node, _)| node);
-        let others: SortedSet<&NodeId> = self.observer.present().chain(unlinked).collect();
+        let others: BTreeSet<&NodeId> = self.observer.present().chain(unlinked).collect();
         let members = others.into_iter().chain([&self.me.node]);
         self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }

@@ -11,7 +11,7 @@
 //! missed two renewals no longer counts as live. Only the speed of jobs depends on these decisions,
 //! so a wrong decision is harmless.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,6 @@ use crate::id::{NodeId, Owner};
 use crate::job::handlers::HandlersDigest;
 use crate::member::MemberState;
 use crate::member::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::LeaseRow;
 use crate::time::Instant;
 
@@ -79,15 +78,15 @@ struct Streams {
 pub(super) struct LinkWatch {
     me: NodeId,
     config: LeaseConfig,
-    leases: SortedMap<Owner, PeerLease>,
+    leases: BTreeMap<Owner, PeerLease>,
     /// Whether gossip shows each member as present. The entry of an absent member is kept while
     /// that member has a lease.
-    members: SortedMap<NodeId, bool>,
-    silent: SortedSet<Owner>,
+    members: BTreeMap<NodeId, bool>,
+    silent: BTreeSet<Owner>,
     /// The nodes that have sent a link report through the store. Each is kept while it has a lease.
-    reporters: SortedSet<NodeId>,
+    reporters: BTreeSet<NodeId>,
     /// The connection failures of present members.
-    streams: SortedMap<NodeId, Streams>,
+    streams: BTreeMap<NodeId, Streams>,
     links: Arc<Links>,
     review_at: Option<Instant>,
     effects: VecDeque<LinkEffect>,
@@ -98,11 +97,11 @@ impl LinkWatch {
         Self {
             me,
             config,
-            leases: SortedMap::new(),
-            members: SortedMap::new(),
-            silent: SortedSet::new(),
-            reporters: SortedSet::new(),
-            streams: SortedMap::new(),
+            leases: BTreeMap::new(),
+            members: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            reporters: BTreeSet::new(),
+            streams: BTreeMap::new(),
             links: Arc::default(),
             review_at: None,
             effects: VecDeque::new(),
@@ -135,7 +134,7 @@ impl LinkWatch {
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
         }
-        let leased: SortedSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
+        let leased: BTreeSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
         self.members.retain(|node, is_present| *is_present || leased.contains(node));
         self.reporters.retain(|node| leased.contains(node));
         self.review(now);

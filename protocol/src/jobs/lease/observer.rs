@@ -13,14 +13,13 @@
 //! known to have exited. Gossip must also show that member as suspected or dead, because cloned
 //! virtual machines can share the identifiers that name a process.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::bounds::LEASES_MAX;
 use crate::id::{NodeId, Owner};
 use crate::member::MemberState;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
 /// The number of members that scan the leases every period. With two, one can fail without delaying
@@ -81,13 +80,13 @@ pub struct Observer {
     config: LeaseConfig,
     me: Owner,
     rng: fastrand::Rng,
-    seen: SortedMap<Owner, ObservedLease>,
+    seen: BTreeMap<Owner, ObservedLease>,
     /// The present members, each with whether it is alive and not just suspected.
-    present: SortedMap<NodeId, bool>,
+    present: BTreeMap<NodeId, bool>,
     /// The members that gossip has declared dead and that may still have a lease.
-    dead: SortedSet<NodeId>,
+    dead: BTreeSet<NodeId>,
     /// The dead members whose unstarted claims are to be released once their lease is listed.
-    unreleased: SortedSet<NodeId>,
+    unreleased: BTreeSet<NodeId>,
     /// Until when this node counts as running jobs.
     busy_until: Instant,
     /// When a watcher scans next.
@@ -121,10 +120,10 @@ impl Observer {
             config,
             me,
             rng: fastrand::Rng::with_seed(seed),
-            seen: SortedMap::new(),
-            present: SortedMap::new(),
-            dead: SortedSet::new(),
-            unreleased: SortedSet::new(),
+            seen: BTreeMap::new(),
+            present: BTreeMap::new(),
+            dead: BTreeSet::new(),
+            unreleased: BTreeSet::new(),
             busy_until: Instant::ZERO,
             next_scan: now,
             is_answered: false,
@@ -143,7 +142,7 @@ impl Observer {
         now: Instant,
         leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
     ) {
-        let mut listed: SortedMap<Owner, ObservedLease> = SortedMap::new();
+        let mut listed: BTreeMap<Owner, ObservedLease> = BTreeMap::new();
         for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;

@@ -12,14 +12,13 @@
 //! An interrupted attempt counts towards the job's attempt limit, because the node cannot be sure
 //! that the handler never began.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::job::{Claim, Disposition};
 use crate::jobs::audit::Audit;
 use crate::jobs::bounds::ORPHANS_MAX;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::RunningClaim;
 use crate::time::Instant;
 
@@ -64,7 +63,7 @@ enum ClaimMismatch {
 pub struct Orphans {
     config: LeaseConfig,
     /// The differences of the last audit, each with the time when it was first seen.
-    differences: SortedMap<ClaimMismatch, Instant>,
+    differences: BTreeMap<ClaimMismatch, Instant>,
     next_list: Instant,
     listed_at: Instant,
     /// Whether the last audit has completed, and found no job in the store's list or on the node.
@@ -79,7 +78,7 @@ impl Orphans {
     pub fn new(config: LeaseConfig, now: Instant) -> Self {
         Self {
             config,
-            differences: SortedMap::new(),
+            differences: BTreeMap::new(),
             next_list: now + config.term(),
             listed_at: now,
             was_empty: true,
@@ -98,7 +97,7 @@ impl Orphans {
         let Audit { sent_at, listed, forgotten, stranded, disowned, starting_since, .. } = audit;
         let found = forgotten.into_iter().map(ClaimMismatch::Forgotten);
         let found = found.chain(stranded.into_iter().map(ClaimMismatch::Stranded));
-        let found: SortedSet<_> =
+        let found: BTreeSet<_> =
             found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect();
         self.was_empty = sent_at == self.listed_at && listed.is_empty() && found.is_empty();
         let first_seen = |it| (it, self.differences.get(&it).copied().unwrap_or(now));

@@ -5,11 +5,11 @@
 //! until it reaches the regular poll interval. All lookup times are multiples of 25 ms (*ticks*),
 //! so that jobs share their lookups regardless of their arrival times.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::JobId;
 use crate::jobs::bounds::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, micros};
 
 /// The number of ticks between lookups that are unlikely to find an outcome. A lookup at every tick
@@ -19,7 +19,7 @@ const UNLIKELY_TICKS: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct EarlyLookups {
     /// The jobs to look up at each time, each with the delay before that lookup.
-    due: SortedMap<Instant, Vec<(JobId, Duration)>>,
+    due: BTreeMap<Instant, Vec<(JobId, Duration)>>,
 }
 
 impl EarlyLookups {

@@ -7,12 +7,11 @@
 //! follow-ups have recently found outcomes. A slow job therefore costs one lookup here, after which
 //! it gets the [ordinary ones](super::early).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use crate::id::JobId;
 use crate::jobs::bounds::EARLY_LOOKUP_TICK;
-use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// The initial delay, which is roughly the latency of a no-op job.
@@ -57,7 +56,7 @@ pub(super) struct LookupPacer {
     /// constants.
     estimates: HashMap<&'static str, Estimate>,
     jobs: HashMap<JobId, PacedJob>,
-    due: SortedSet<(Instant, JobId)>,
+    due: BTreeSet<(Instant, JobId)>,
 }
 
 impl LookupPacer {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::id::{JobId, NodeId};
 use crate::jobs::bounds::{LOOKUP_ROTATION_MAX, WATCH_TERM};
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::time::Instant;
 
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.

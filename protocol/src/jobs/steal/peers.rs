@@ -1,6 +1,7 @@
 //! The thief's view of the other members: which are alive, how much work they could give, and their
 //! round-trip times.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::victim::Prospect;
@@ -12,7 +13,6 @@ use crate::member::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::membership::round_trip::RoundTrips;
-use crate::sorted::SortedMap;
 use crate::time::backoff::backoff;
 use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
@@ -51,8 +51,8 @@ struct Avoided {
 #[derive(Clone, Debug)]
 pub(super) struct KnownPeers {
     me: NodeId,
-    known: SortedMap<NodeId, StealPeer>,
-    avoided: SortedMap<NodeId, Avoided>,
+    known: BTreeMap<NodeId, StealPeer>,
+    avoided: BTreeMap<NodeId, Avoided>,
     /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
     lifelines: Vec<NodeId>,
@@ -66,8 +66,8 @@ impl KnownPeers {
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             me,
-            known: SortedMap::new(),
-            avoided: SortedMap::new(),
+            known: BTreeMap::new(),
+            avoided: BTreeMap::new(),
             answers: RoundTrips::default(),
             lifelines: Vec::new(),
             transfer_time: Duration::ZERO,

@@ -1,13 +1,12 @@
 //! Limits the rate of steal requests from each peer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::bounds::MACHINE_NODES_MAX;
 use crate::id::NodeId;
 use crate::jobs::bounds::STEAL_RATE_MAX;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::transport::rates::Rates;
 
@@ -25,8 +24,8 @@ const WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct RateLimit {
     per_second: usize,
-    windows: SortedMap<NodeId, VecDeque<Instant>>,
-    by_last: SortedSet<(Instant, NodeId)>,
+    windows: BTreeMap<NodeId, VecDeque<Instant>>,
+    by_last: BTreeSet<(Instant, NodeId)>,
     by_machine: Rates<IpAddr>,
 }
 
@@ -36,8 +35,8 @@ impl RateLimit {
     pub fn new(per_second: u32) -> Self {
         Self {
             per_second: per_second.min(STEAL_RATE_MAX) as usize,
-            windows: SortedMap::new(),
-            by_last: SortedSet::new(),
+            windows: BTreeMap::new(),
+            by_last: BTreeSet::new(),
             by_machine: Rates::new(per_second.clamp(1, STEAL_RATE_MAX) * MACHINE_NODES_MAX),
         }
     }

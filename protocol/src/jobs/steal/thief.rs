@@ -32,7 +32,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::effect::Effect;
@@ -46,7 +46,6 @@ use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::machine::Machine;
 use crate::member::load::{Load, LoadReport};
 use crate::membership::MembershipEvent;
-use crate::sorted::SortedMap;
 use crate::store::Transferred;
 use crate::time::{Instant, micros};
 use crate::wire::stream::Offer;
@@ -170,7 +169,7 @@ pub struct Thief {
     /// timer.
     now: Instant,
     peers: KnownPeers,
-    asks: SortedMap<NodeId, RequestInFlight>,
+    asks: BTreeMap<NodeId, RequestInFlight>,
     transfers: Transfers,
     last_seq: u32,
     own: Load,
@@ -199,7 +198,7 @@ impl Thief {
             rng: fastrand::Rng::with_seed(seed),
             now: Instant::ZERO,
             peers: KnownPeers::new(me),
-            asks: SortedMap::new(),
+            asks: BTreeMap::new(),
             transfers: Transfers::default(),
             last_seq: 0,
             own: Load::default(),
@@ -355,7 +354,7 @@ impl Thief {
         let has_load = offer
             .load
             .is_some_and(|load| load.node == *victim && self.peers.observe(self.now, &load));
-        let mut jobs = SortedMap::new();
+        let mut jobs = BTreeMap::new();
         for job in offer.jobs {
             if jobs.len() < ask.max {
                 jobs.entry(job.claim().job).or_insert(job);

@@ -1,13 +1,13 @@
 //! Takes a steal from offer to settlement: transfers the claims in the store, and reads them back
 //! if the store's response is lost.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::effect::Effect;
 use crate::bounds::RESPONSE_TIMEOUT;
 use crate::id::{JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Transferred;
 use crate::time::Instant;
 use crate::wire::stream::OfferedJob;
@@ -39,7 +39,7 @@ pub(super) type OfferKey = (Owner, u64);
 
 #[derive(Clone, Debug)]
 struct PendingTransfer {
-    jobs: SortedMap<JobId, OfferedJob>,
+    jobs: BTreeMap<JobId, OfferedJob>,
     sent: Instant,
     /// When the store's answer is overdue.
     deadline: Instant,
@@ -73,7 +73,7 @@ pub(super) struct Concluded {
 /// The transfers in flight. The acquired deque space bounds their number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transfers {
-    in_flight: SortedMap<OfferKey, PendingTransfer>,
+    in_flight: BTreeMap<OfferKey, PendingTransfer>,
 }
 
 impl Transfers {
@@ -94,7 +94,7 @@ impl Transfers {
         &mut self,
         now: Instant,
         key: OfferKey,
-        jobs: SortedMap<JobId, OfferedJob>,
+        jobs: BTreeMap<JobId, OfferedJob>,
     ) -> Effect {
         let named = |offered: &&OfferedJob| !matches!(offered, OfferedJob::Whole(_));
         let effect = Effect::Transfer {
@@ -134,7 +134,7 @@ impl Transfers {
     /// job then still counts as taken from the victim. But it may have run since the offer, so the
     /// offered copy is not used. The audit of this node's claims later reads the job from the
     /// store.
-    pub(super) fn read(&mut self, key: &OfferKey, held: &SortedSet<Claim>) -> Option<Concluded> {
+    pub(super) fn read(&mut self, key: &OfferKey, held: &BTreeSet<Claim>) -> Option<Concluded> {
         let transfer = self.in_flight.get_mut(key).filter(|transfer| transfer.tries > 0)?;
         let mut moved = Vec::new();
         for &claim in held {

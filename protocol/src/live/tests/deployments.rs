@@ -17,7 +17,6 @@ use crate::live::reliable::ReliableHub;
 use crate::live::subject::Subject;
 use crate::machine::Machine;
 use crate::relay::{self, StoreRoute};
-use crate::sorted::SortedMap;
 use crate::store::nodes::subscribers::ListSubscribers;
 use crate::store::{Apply, JobTable, StoreTime};
 use crate::time::Instant;
@@ -57,7 +56,7 @@ struct Process {
     is_closing: bool,
     /// The time from which this node uses its link to each other process.
     links: BTreeMap<usize, Instant>,
-    view: SortedMap<NodeId, Generation>,
+    view: BTreeMap<NodeId, Generation>,
     subscriber: Subscriber,
     last: BTreeMap<usize, u64>,
     inbox: Vec<Input>,
@@ -83,7 +82,7 @@ impl World {
         self.process(index).hub.handle(now, input);
     }
 
-    fn leases(&self, me: usize) -> SortedMap<NodeId, Generation> {
+    fn leases(&self, me: usize) -> BTreeMap<NodeId, Generation> {
         let others = self.processes.range(..NODES).filter(|(index, _)| **index != me);
         others.map(|(index, it)| (name(*index), Generation(it.id as u64))).collect()
     }

@@ -16,7 +16,6 @@ use crate::live::hub::Input;
 use crate::live::reliable::ReliableHub;
 use crate::live::subject::Subject;
 use crate::machine::Machine;
-use crate::sorted::SortedMap;
 use crate::store::actors::state::State;
 use crate::time::Instant;
 use crate::wire::codec;
@@ -147,7 +146,7 @@ impl World {
         self.carry(me);
     }
 
-    fn peers(&self, me: usize) -> SortedMap<NodeId, Generation> {
+    fn peers(&self, me: usize) -> BTreeMap<NodeId, Generation> {
         let peer = |it: usize| (name(it), Generation(self.nodes[it].process as u64));
         (0..NODES).filter(|it| *it != me).map(peer).collect()
     }

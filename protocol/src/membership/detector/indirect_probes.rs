@@ -1,11 +1,11 @@
 //! Tracks the indirect probes that this node sends on behalf of other members.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::membership::bounds::RELAYS_MAX;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The member that asked for an indirect probe.
@@ -20,7 +20,7 @@ pub(super) struct Requester {
 /// The indirect probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct IndirectProbes {
-    by_seq: SortedMap<u32, IndirectProbe>,
+    by_seq: BTreeMap<u32, IndirectProbe>,
 }
 
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 //! Such a member still counts as alive if it answers indirect probes or TCP pings, but the hints
 //! that this node sends it by datagram do not arrive.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::id::{Generation, NodeId, Owner};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The number of consecutive unanswered pings after which a member counts as silent. With 10 %
 /// datagram loss, that happens to one probe in 4,000.
@@ -13,7 +14,7 @@ const SILENT_PINGS: u32 = 5;
 /// The number of consecutive unanswered pings for each member.
 #[derive(Debug, Default)]
 pub(super) struct MissedPings {
-    misses: SortedMap<NodeId, (Generation, u32)>,
+    misses: BTreeMap<NodeId, (Generation, u32)>,
     has_changed: bool,
 }
 
@@ -30,7 +31,7 @@ impl MissedPings {
             self.misses.remove(node).is_some_and(|(_, misses)| misses >= SILENT_PINGS);
     }
 
-    pub(super) fn take_change(&mut self) -> Option<SortedSet<Owner>> {
+    pub(super) fn take_change(&mut self) -> Option<BTreeSet<Owner>> {
         std::mem::take(&mut self.has_changed).then(|| {
             let silent = self.misses.iter().filter(|(_, (_, misses))| *misses >= SILENT_PINGS);
             silent

@@ -1,5 +1,6 @@
 //! The failure detector's copy of the other members, kept up to date from the member table.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::{Bound, Index};
 use std::sync::Arc;
@@ -7,13 +8,12 @@ use std::sync::Arc;
 use crate::id::NodeId;
 use crate::member::{Member, MemberState};
 use crate::membership::records::Records;
-use crate::sorted::SortedMap;
 
 /// The records of all other members, by id.
 #[derive(Debug, Default)]
 pub(super) struct PeerRecords {
     pub(super) records: Records,
-    by_id: SortedMap<NodeId, Arc<Member>>,
+    by_id: BTreeMap<NodeId, Arc<Member>>,
     present: usize,
 }
 

@@ -3,13 +3,12 @@
 //! One probe starts in each protocol period. Its timeout depends on the target: one period on a
 //! fast link and several on a slow one, so a round trip may take longer than a period.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::bounds::CONNECT_TIMEOUT;
 use crate::id::{Incarnation, NodeId};
 use crate::member::{GenerationAt, Member};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
 
@@ -53,7 +52,7 @@ impl PendingProbe {
 /// The probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
-    by_seq: SortedMap<u32, PendingProbe>,
+    by_seq: BTreeMap<u32, PendingProbe>,
     latest: u32,
     pings: VecDeque<(u32, NodeId, Instant)>,
 }

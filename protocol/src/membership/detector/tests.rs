@@ -369,7 +369,7 @@ fn each_round_probes_every_member_once_including_newcomers() {
         rounds.push(probed);
     }
     for (probed, size) in rounds.iter().zip([10, 11, 10]) {
-        let distinct: SortedSet<_> = probed.iter().collect();
+        let distinct: BTreeSet<_> = probed.iter().collect();
         assert_eq!((probed.len(), distinct.len()), (size, size));
     }
     assert_ne!(rounds[0], rounds[2], "each round is shuffled");
@@ -592,8 +592,8 @@ fn refutation_is_sent_to_accuser_immediately() {
     let refuted = with(&member("me", 1), 1, MemberState::Alive);
     detector.handle_changed(ms(2), changed(std::slice::from_ref(&refuted)));
     let sent = datagrams(&mut detector);
-    let told: SortedSet<u16> = sent.iter().map(|(to, _)| to.port()).collect();
-    assert_eq!(told, SortedSet::from([20, 77]), "a where it spoke from, and another");
+    let told: BTreeSet<u16> = sent.iter().map(|(to, _)| to.port()).collect();
+    assert_eq!(told, BTreeSet::from([20, 77]), "a where it spoke from, and another");
     assert!(sent.iter().all(|(_, datagram)| datagram.updates[0] == refuted));
 }
 

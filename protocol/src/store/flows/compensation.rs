@@ -27,12 +27,12 @@
 //!
 //! The model and SQLite both run the functions of this module, on their [rows](CompensationRows).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::family::CloseAction;
 use crate::id::JobId;
 use crate::job::{JobState, Prerequisite};
-use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::insert::NewJob;
 
@@ -175,7 +175,7 @@ fn leave<R: CompensationRows>(rows: &mut R, seq: R::Seq, flow: JobId) -> Result<
 /// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
 /// releases its hold and advances the flows that wait for it.
 fn advance<R: CompensationRows>(rows: &mut R, job: JobId) -> Result<(), R::Error> {
-    let mut flows = SortedSet::from([job]);
+    let mut flows = BTreeSet::from([job]);
     while let Some(flow) = flows.pop_first() {
         match rows.first_wait(flow)? {
             Some(UndoWait::Descendant) => {}
@@ -197,7 +197,7 @@ fn advance<R: CompensationRows>(rows: &mut R, job: JobId) -> Result<(), R::Error
 /// # Errors
 /// Returns any error from the database.
 pub fn admit_undoer<R: CompensationRows>(rows: &mut R, job: JobId) -> Result<(), R::Error> {
-    let mut descendants = SortedSet::<Descendant<R::Seq>>::new();
+    let mut descendants = BTreeSet::<Descendant<R::Seq>>::new();
     let mut next = Some(job);
     while let Some(job) = next {
         if let Some(seq) = rows.add_undoer(job)? {
@@ -211,7 +211,7 @@ pub fn admit_undoer<R: CompensationRows>(rows: &mut R, job: JobId) -> Result<(),
 /// Jobs that have been cancelled together. The lists are oldest first.
 #[derive(Debug)]
 pub struct CancelledFamily<Seq> {
-    members: SortedSet<Descendant<Seq>>,
+    members: BTreeSet<Descendant<Seq>>,
     running: Vec<JobId>,
     /// The members that the cancellation has finished, which must be settled.
     pub finished: Vec<Seq>,
@@ -261,8 +261,8 @@ pub fn first_busy<R: CompensationRows>(
 fn members<R: CompensationRows>(
     rows: &R,
     mut children: Vec<Descendant<R::Seq>>,
-) -> Result<SortedSet<Descendant<R::Seq>>, R::Error> {
-    let mut members = SortedSet::new();
+) -> Result<BTreeSet<Descendant<R::Seq>>, R::Error> {
+    let mut members = BTreeSet::new();
     while let Some(member) = children.pop() {
         if members.insert(member)
             && let (Some(seq), _) = member

@@ -1,8 +1,9 @@
 //! The requests with which operators find and inspect [actors](crate::store::actors::turns::requests). They only read, and each
 //! touches a bounded number of rows.
 
+use std::collections::BTreeMap;
+
 use crate::id::{HandlerName, JobId};
-use crate::sorted::SortedMap;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
@@ -42,7 +43,7 @@ impl ListKeys {
         &self,
         keys: impl IntoIterator<Item = (KeyPosition, bool)>,
     ) -> Vec<(KeyPosition, bool)> {
-        let mut merged = SortedMap::<_, bool>::new();
+        let mut merged = BTreeMap::<_, bool>::new();
         for (key, may_be_actor) in keys {
             *merged.entry(key).or_default() |= may_be_actor;
         }

@@ -1,10 +1,10 @@
 //! The requests that read when the parts of a flow began and ended. Only operators send them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::store::request::Request;
 
@@ -21,7 +21,7 @@ pub struct ReadStepTimes {
 
 impl Request for ReadStepTimes {
     /// The times, by step name.
-    type Response = SortedMap<Arc<str>, StepTimes>;
+    type Response = BTreeMap<Arc<str>, StepTimes>;
 }
 
 /// The times of a step, on the wall clock.
@@ -62,7 +62,7 @@ pub struct FindBusySteps {
 impl Request for FindBusySteps {
     /// The mailbox sources of those steps' children. These include the `adopted` sources, which
     /// keep the descendants of deleted children.
-    type Response = SortedSet<MailSource>;
+    type Response = BTreeSet<MailSource>;
 }
 
 /// Finds the flow that a job compensates.

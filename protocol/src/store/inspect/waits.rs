@@ -1,5 +1,6 @@
 //! Explains why a job is not running.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::job::encoding::Suspension;
 use crate::job::obstacle::Obstacle;
-use crate::sorted::SortedMap;
 use crate::store::flows::steps::StepRecord;
 use crate::store::limits::rules::LimitScope;
 use crate::store::nodes::reports::NodeStatus;
@@ -107,7 +107,7 @@ impl WaitReason {
             JobState::Claimed => job.owner.as_ref() == Some(&status.node),
             _ => false,
         };
-        let mut obstacles = SortedMap::new();
+        let mut obstacles = BTreeMap::new();
         for NodeStatus { node, exclusions, .. } in nodes.iter().filter(matters) {
             for (jobs, obstacle) in exclusions {
                 if jobs.includes(&job.tenant, &job.handler, queue) {

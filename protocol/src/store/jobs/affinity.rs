@@ -5,6 +5,7 @@
 //! only as a last resort, and reports them as [`ReservedRange`]. The claiming node then nudges
 //! those jobs' preferred nodes, or sends a [`Route`] to give the jobs a better affinity.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ pub use crate::fair::Reserve;
 use crate::id::{NodeId, Tenant};
 use crate::job::ClaimedJob;
 use crate::routing::router::{KEY_NODES, Router, rank};
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::request::Request;
 
 /// The maximum number of reserved jobs that a claim skips per tenant.
@@ -54,7 +55,7 @@ pub struct Claimed {
     pub left: Vec<ReservedRange>,
     /// The lanes for which the claim has left permits of a mesh-wide limit unused, each with its
     /// first waiting job.
-    pub rivals: SortedMap<HandlerQueue, Rival>,
+    pub rivals: BTreeMap<HandlerQueue, Rival>,
 }
 
 /// A waiting job of another node, for which a claim has left a permit of a mesh-wide limit unused.
@@ -85,7 +86,7 @@ impl Request for Route {
 }
 
 /// The nodes that a [`Route`] gave jobs to, each with the highest priority of those jobs.
-pub type Routed = SortedMap<NodeId, i16>;
+pub type Routed = BTreeMap<NodeId, i16>;
 
 /// A queued job with a routing key. `J` is the type of the store's identifier for it.
 #[derive(Clone, Debug)]

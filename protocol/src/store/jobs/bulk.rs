@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::JobId;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::inspect::status::JobStatus;
 use crate::store::request::Request;
 

@@ -19,7 +19,7 @@
 //! affinity. This module skips the tenants that the claiming node reports as being at a limit. The
 //! store skips the handlers that are at a limit.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use super::queues::HandlerQueue;
 use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{NodeId, Owner, Tenant};
 use crate::job::ClaimedJob;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::error::StoreResult;
 use crate::store::request::Request;
 
@@ -137,7 +137,7 @@ pub struct ClaimRotation {
     /// several times.
     has_selected: bool,
     /// The unfinished round of each priority.
-    rounds: SortedMap<i16, UnfinishedRound>,
+    rounds: BTreeMap<i16, UnfinishedRound>,
     /// The jobs that the last claim found to be reserved for other nodes.
     left: Vec<ReservedRange>,
 }
@@ -172,7 +172,7 @@ impl ClaimRotation {
         now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
-        let (taken, known, reserved) = (Vec::new(), SortedMap::new(), Reserved::default());
+        let (taken, known, reserved) = (Vec::new(), BTreeMap::new(), Reserved::default());
         let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
         if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
@@ -301,7 +301,7 @@ struct Level<H> {
 }
 
 /// Tenants, each with the handlers of its due jobs.
-type WaitingTenants<H> = SortedMap<Tenant, Vec<H>>;
+type WaitingTenants<H> = BTreeMap<Tenant, Vec<H>>;
 
 /// A claim in progress.
 struct ClaimSelection<'a, D> {
@@ -311,7 +311,7 @@ struct ClaimSelection<'a, D> {
     now_ms: u64,
     taken: Vec<u64>,
     /// The taken jobs by tenant. The store still lists them as due.
-    known: SortedMap<Tenant, HashSet<u64>>,
+    known: BTreeMap<Tenant, HashSet<u64>>,
     reserved: Reserved,
 }
 
@@ -319,11 +319,11 @@ struct ClaimSelection<'a, D> {
 #[derive(Default)]
 struct Reserved {
     /// The due time of each reserved job, by sequence number.
-    due_ms: SortedMap<u64, u64>,
+    due_ms: BTreeMap<u64, u64>,
     /// The earliest due time, by affinity, priority and tenant.
-    oldest_ms: SortedMap<(NodeId, i16, Tenant), u64>,
+    oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
     /// The tenants that were skipped because the claim could take none of their jobs.
-    skipped: SortedSet<Tenant>,
+    skipped: BTreeSet<Tenant>,
     /// Whether the claim has ended because the node needs no more reserved jobs.
     has_enough: bool,
 }
@@ -495,15 +495,15 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
 /// An in-memory view of one node's due jobs, for [`ClaimRotation::take`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InMemory<'a> {
-    pub(crate) own: &'a SortedMap<(NodeId, HandlerQueue), DueSet>,
-    pub(crate) any: &'a SortedMap<HandlerQueue, DueSet>,
+    pub(crate) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
+    pub(crate) any: &'a BTreeMap<HandlerQueue, DueSet>,
     /// The affinity of each job that has a routing key.
-    pub(crate) keyed: &'a SortedMap<u64, NodeId>,
+    pub(crate) keyed: &'a BTreeMap<u64, NodeId>,
     pub(crate) node: &'a NodeId,
     /// The tenant and handler pairs whose jobs are excluded.
     pub(crate) except: &'a BlockedKinds,
     /// The sequence numbers of individually excluded jobs.
-    pub(crate) skipped: &'a SortedSet<u64>,
+    pub(crate) skipped: &'a BTreeSet<u64>,
 }
 
 impl<'a> InMemory<'a> {
@@ -566,7 +566,7 @@ impl<'a> DueJobs for InMemory<'a> {
 /// The due jobs of one lane, ordered by priority, then tenant, then age.
 #[derive(Clone, Debug, Default)]
 pub struct DueSet {
-    levels: SortedMap<i16, SortedMap<Tenant, SortedSet<(u64, u64)>>>,
+    levels: BTreeMap<i16, BTreeMap<Tenant, BTreeSet<(u64, u64)>>>,
     len: usize,
 }
 
@@ -617,8 +617,8 @@ impl DueSet {
     }
 
     /// Iterates over the `(due time, seq)` sets of each priority and tenant, lowest priority first.
-    pub fn lines(&self) -> impl Iterator<Item = &SortedSet<(u64, u64)>> {
-        self.levels.values().flat_map(SortedMap::values)
+    pub fn lines(&self) -> impl Iterator<Item = &BTreeSet<(u64, u64)>> {
+        self.levels.values().flat_map(BTreeMap::values)
     }
 
     /// Iterates over the oldest job of each tenant after `after`, by name.
@@ -637,7 +637,7 @@ impl DueSet {
         level: i16,
         tenant: &Tenant,
         max: usize,
-        skipped: &SortedSet<u64>,
+        skipped: &BTreeSet<u64>,
     ) -> Vec<DueJob> {
         let jobs = self.levels.get(&level).and_then(|tenants| tenants.get(tenant));
         let job = |&(due_ms, seq): &(u64, u64)| DueJob { due_ms, seq, tenant: tenant.clone() };
@@ -711,8 +711,8 @@ mod tests {
 
     /// The due jobs of one handler, with affinity to node "a" or to other nodes.
     struct Due {
-        own: SortedMap<(NodeId, HandlerQueue), DueSet>,
-        any: SortedMap<HandlerQueue, DueSet>,
+        own: BTreeMap<(NodeId, HandlerQueue), DueSet>,
+        any: BTreeMap<HandlerQueue, DueSet>,
         node: NodeId,
         handler: HandlerQueue,
         now_ms: u64,
@@ -722,7 +722,7 @@ mod tests {
         fn new(jobs: &[(u64, &str, i16, bool)]) -> Self {
             let node = NodeId::new("a").unwrap();
             let handler = HandlerQueue { handler: HandlerName::new("h").unwrap(), queue: None };
-            let (own, any) = (SortedMap::new(), SortedMap::new());
+            let (own, any) = (BTreeMap::new(), BTreeMap::new());
             let mut due = Self { own, any, node, handler, now_ms: u64::MAX };
             for &(seq, name, priority, is_own) in jobs {
                 let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
@@ -749,7 +749,7 @@ mod tests {
             let except = ClaimFilter { tenants, ..ClaimFilter::default() };
             let none = BlockedKinds::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
-            let (keyed, skipped) = (&SortedMap::new(), &SortedSet::new());
+            let (keyed, skipped) = (&BTreeMap::new(), &BTreeSet::new());
             let mut due = InMemory { own, any, keyed, node, except: &none, skipped };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
@@ -812,7 +812,7 @@ mod tests {
         let jobs: Vec<_> = jobs.zip(1u64..).map(|((of, at), seq)| (seq, of, at, true)).collect();
         let (due, mut rotation) = (Due::new(&jobs), ClaimRotation::default());
         let claims = 8 * quiet.len() * quiet.len();
-        let served: SortedSet<&str> = (0..claims)
+        let served: BTreeSet<&str> = (0..claims)
             .flat_map(|_| due.take(&mut rotation, max))
             .map(|seq| jobs[seq as usize - 1])
             .filter(|(_, _, priority, _)| *priority == 0)
@@ -837,9 +837,9 @@ mod tests {
     /// to be served.
     fn check_waits(names: &[String], backlog: usize, max: usize) {
         let (mut due, mut rotation) = (Due::new(&[]), ClaimRotation::default());
-        let mut queued = SortedMap::<u64, DueJob>::new();
+        let mut queued = BTreeMap::<u64, DueJob>::new();
         // For each waiting tenant, the other tenants that were served since it was last served.
-        let mut passed = SortedMap::<Tenant, Vec<Tenant>>::new();
+        let mut passed = BTreeMap::<Tenant, Vec<Tenant>>::new();
         for (name, seq) in names.iter().zip(1u64..) {
             let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
             due.any.entry(due.handler.clone()).or_default().insert(0, job.clone());
@@ -875,8 +875,8 @@ mod tests {
         let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
-        let keyed: &SortedMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
-        let (except, skipped) = (&BlockedKinds::new(), &SortedSet::new());
+        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
+        let (except, skipped) = (&BlockedKinds::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });
         let limits = ClaimFilter { reserve, ..ClaimFilter::default() };
@@ -942,7 +942,7 @@ mod tests {
             let taken = Due::new(&jobs).take_except(&mut rotation, &except, max);
             let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
             prop_assert_eq!(taken.len(), max.min(jobs.len()));
-            let known: SortedSet<u64> = taken.iter().copied().collect();
+            let known: BTreeSet<u64> = taken.iter().copied().collect();
             prop_assert_eq!(known.len(), taken.len());
             let around = u64::from((claims + 1).is_multiple_of(REVERSE_EVERY));
             for priority in -1..2 {

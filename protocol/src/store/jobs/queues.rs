@@ -1,8 +1,9 @@
 //! Named queues, and the store requests that pause, resume and list them.
 
+use std::collections::BTreeMap;
+
 use crate::id::{HandlerName, QueueName};
 pub use crate::job::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
-use crate::sorted::SortedMap;
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
@@ -61,7 +62,7 @@ pub struct QueueStatus {
 
 /// Iterates over the entries of `map` for `handler`, one per queue.
 pub(crate) fn of_handler<'a, T>(
-    map: &'a SortedMap<HandlerQueue, T>,
+    map: &'a BTreeMap<HandlerQueue, T>,
     handler: &HandlerName,
 ) -> impl Iterator<Item = (&'a HandlerQueue, &'a T)> {
     let handler = handler.clone();

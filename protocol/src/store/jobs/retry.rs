@@ -7,7 +7,7 @@ use std::fmt;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::request::Request;
 
 /// Requeues dead and cancelled jobs, unless a [`RetryRefusal`] applies.

@@ -13,7 +13,7 @@ mod nodes;
 mod simulated;
 mod tables;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use self::tables::bursts::Bursts;
 use self::tables::compensation::Unwindings;
@@ -33,7 +33,6 @@ use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Que
 use crate::job::defaults::HandlerDefaults;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobSpec, JobState};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of finished jobs that the in-memory store keeps. The oldest are dropped
 /// first.
@@ -55,75 +54,75 @@ pub struct JobTable {
     id: StoreId,
     /// The name of the mesh that the store belongs to.
     mesh: Option<String>,
-    nodes: SortedMap<NodeId, LeaseRow>,
+    nodes: BTreeMap<NodeId, LeaseRow>,
     /// Boxed, because rows are large and every change takes one out and puts it back.
     rows: HashMap<u64, Box<TableRow>>,
     seqs: HashMap<JobId, u64>,
     next_seq: u64,
     counts: Counts,
     /// The sets of handlers that were registered.
-    sets: SortedMap<HandlersDigest, HandlerSet>,
+    sets: BTreeMap<HandlersDigest, HandlerSet>,
     /// The default options that nodes have registered for each handler, oldest first.
-    defaults: SortedMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
+    defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
     /// The handlers of each node's newest generation.
-    handlers: SortedMap<NodeId, HandlerSet>,
+    handlers: BTreeMap<NodeId, HandlerSet>,
     /// The number of slots of each node's newest generation.
-    slots: SortedMap<NodeId, u32>,
+    slots: BTreeMap<NodeId, u32>,
     /// How each node's lease will end, if the node has declared that in advance.
-    declared_ends: SortedMap<NodeId, LeaseEnd>,
+    declared_ends: BTreeMap<NodeId, LeaseEnd>,
     /// The strikes of each node's expired lease.
-    strikes: SortedMap<NodeId, Strikes>,
+    strikes: BTreeMap<NodeId, Strikes>,
     /// The last renewal time, drain request and report of each node whose lease has not ended.
-    notes: SortedMap<NodeId, tables::nodes::NodeNotes>,
+    notes: BTreeMap<NodeId, tables::nodes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
-    departed: SortedMap<NodeId, (u64, LeaseEnd)>,
+    departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
     schedules: tables::schedules::ScheduleTable,
-    states: SortedMap<super::actors::state::StateKey, super::actors::state::State>,
+    states: BTreeMap<super::actors::state::StateKey, super::actors::state::State>,
     /// Each parcel with the time at which it was stored, by sender and number.
-    parcels: SortedMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
+    parcels: BTreeMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
     /// When each subscriber of topics has last renewed its entry.
-    subscribers: SortedMap<NodeId, u64>,
+    subscribers: BTreeMap<NodeId, u64>,
     /// The number of starts so far.
     starts: u64,
     /// The wall-clock time at which each paused queue was paused.
-    paused: SortedMap<QueueName, u64>,
+    paused: BTreeMap<QueueName, u64>,
     /// The queued jobs, by affinity and lane.
-    due_of: SortedMap<(NodeId, HandlerQueue), DueSet>,
+    due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
     /// The queued jobs, by lane.
-    due: SortedMap<HandlerQueue, DueSet>,
+    due: BTreeMap<HandlerQueue, DueSet>,
     /// The queued crash suspects.
-    suspects: SortedSet<u64>,
+    suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a routing key.
-    keyed: SortedMap<u64, NodeId>,
+    keyed: BTreeMap<u64, NodeId>,
     /// The rotation that decides which tenant a claim serves next.
     rotation: ClaimRotation,
     /// The scheduled and failed jobs, by lane and due time.
-    later: SortedMap<HandlerQueue, SortedSet<(DueTime, u64)>>,
+    later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
     /// The claimed and running jobs, by owner.
-    held: SortedMap<NodeId, SortedSet<u64>>,
+    held: BTreeMap<NodeId, BTreeSet<u64>>,
     /// The finished jobs that no dependant needs, by completion time.
-    finished: SortedSet<(u64, u64)>,
+    finished: BTreeSet<(u64, u64)>,
     /// The dead jobs by completion time, including those that a dependant still needs.
-    dead: SortedSet<(u64, u64)>,
+    dead: BTreeSet<(u64, u64)>,
     /// The latest census, which nodes share for the overview.
     census: super::inspect::census::CensusRow,
     /// The unstarted jobs that can expire, by expiry time.
-    expiring: SortedSet<(DueTime, u64)>,
+    expiring: BTreeSet<(DueTime, u64)>,
     /// The unfinished job that holds each unique key.
     unique: HashMap<UniqueKey, u64>,
     /// The unfinished jobs of each serial key: the front job, then the others in insertion order.
-    serial: SortedMap<SerialKey, SortedSet<(bool, u64)>>,
+    serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
     /// The unfinished timers of each actor.
-    timers: SortedMap<SerialKey, SortedSet<u64>>,
+    timers: BTreeMap<SerialKey, BTreeSet<u64>>,
     /// The jobs that wait for other jobs or are parked, by lane.
-    behind: SortedMap<HandlerQueue, SortedSet<u64>>,
+    behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// The dependency edges between jobs.
     edges: DependencyGraph,
     /// The mesh-wide limits, and the jobs that they have parked.
     gates: LimitState,
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
-    unsettled_mail: SortedSet<u64>,
+    unsettled_mail: BTreeSet<u64>,
     /// The receiving job and mailbox entry number of each signal that was addressed to a unique
     /// key. Deleted signals are purged whenever the map reaches its capacity.
     keyed_signals: HashMap<String, (u64, u64)>,
@@ -134,7 +133,7 @@ pub struct JobTable {
     token_floor: u64,
     /// The nodes that have registered since the last loss of commits, or `None` if no commit was
     /// ever lost. After a loss, the leases of all other nodes are void.
-    registered_since_loss: Option<SortedSet<NodeId>>,
+    registered_since_loss: Option<BTreeSet<NodeId>>,
     /// The jobs whose rows have been written, or `None` unless the simulator is recording writes.
     written: Option<Vec<JobId>>,
 }
@@ -184,7 +183,7 @@ impl JobTable {
     pub fn fail_over(&mut self, token_floor: u64, has_lost_commits: bool) {
         self.token_floor = token_floor;
         if has_lost_commits {
-            self.registered_since_loss = Some(SortedSet::new());
+            self.registered_since_loss = Some(BTreeSet::new());
         }
     }
 
@@ -406,7 +405,7 @@ impl JobTable {
     }
 }
 
-fn remove_due<K: Ord>(sets: &mut SortedMap<K, DueSet>, key: &K, priority: i16, job: &DueJob) {
+fn remove_due<K: Ord>(sets: &mut BTreeMap<K, DueSet>, key: &K, priority: i16, job: &DueJob) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(priority, job);
         if set.is_empty() {

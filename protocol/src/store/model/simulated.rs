@@ -8,7 +8,7 @@ use super::tables::jobs::TableRow;
 use super::tables::mailbox::MailEntry;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec, JobState};
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::limits::gates::{Bucket, Gate, GateRows, Names, Rules, closed_gate};
 use crate::store::limits::rules::LimitScope;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Generation, JobId};
 use crate::job::{FinalCause, JobState};
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::bounds::NUMBER_MAX;
 use crate::store::error::{StoreError, StoreResult};
 

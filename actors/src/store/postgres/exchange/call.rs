@@ -1,13 +1,12 @@
 //! Builds the call of `meshwork.exchange` for a batch of requests.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::FinishedAttempt;
 use meshwork_protocol::store::jobs::attempts::AttemptDetails;
 use uuid::Uuid;
@@ -65,7 +64,7 @@ struct CompletionColumns<'a> {
     aheads_ms: Vec<Option<i64>>,
     runs_ms: Vec<Option<i64>>,
     /// The attempts' logs, by position.
-    logs: SortedMap<usize, &'a str>,
+    logs: BTreeMap<usize, &'a str>,
     are_interrupted: Vec<bool>,
     texts: Vec<Cow<'a, str>>,
 }

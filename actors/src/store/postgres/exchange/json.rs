@@ -1,6 +1,6 @@
 //! The JSON parameters of `meshwork.exchange`. Absent values and `false` flags are omitted.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Not;
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use serde::Serialize;
@@ -332,8 +331,8 @@ pub(super) struct RareParameters<'a> {
     pub(super) reassigned: Vec<Reassigned<'a>>,
     /// The logs of failed attempts, keyed by the attempt's position among the exchange's
     /// completions.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub(super) logs: SortedMap<usize, &'a str>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) logs: BTreeMap<usize, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) demands: Vec<PermitDemand<'a>>,
 }
@@ -345,8 +344,8 @@ pub(super) struct ClaimRow<'a> {
     start: usize,
     /// The weight of the tenants that are not in `weights`.
     weight: u32,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    weights: SortedMap<&'a str, u32>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    weights: BTreeMap<&'a str, u32>,
     /// The handlers whose jobs are skipped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     handlers: Vec<&'a str>,

@@ -1,12 +1,12 @@
 //! Decodes the reply to an exchange, and answers its requests.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::sorted::{OrderBy, SortedMap};
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
@@ -40,9 +40,9 @@ pub(super) struct ExchangeReply {
     /// The claimed jobs whose rows cannot be decoded, with the reasons.
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
-    others: SortedMap<NodeId, i16>,
+    others: BTreeMap<NodeId, i16>,
     left: Vec<ReservedRange>,
-    rivals: SortedMap<HandlerQueue, Rival>,
+    rivals: BTreeMap<HandlerQueue, Rival>,
     /// Notices that the mailboxes of this node's flows have new entries.
     mail: Vec<Notice>,
     is_untidy: bool,
@@ -126,7 +126,7 @@ impl ExchangeReply {
             let job = job.map(|job| ClaimedJob { permit: permits.kept(&job.spec), ..job });
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
-        let (mut others, mut left, mut rivals) = (SortedMap::new(), Vec::new(), SortedMap::new());
+        let (mut others, mut left, mut rivals) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         let entries = list::<&str>(row, "others")?;
         for &other in &entries {
             if let Some(rival) = other.strip_prefix("> ") {

@@ -1,10 +1,10 @@
 //! Reads the times of a flow's steps, and the states of its children.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::inspect::bounds::TRACED_MAIL_MAX;
 use meshwork_protocol::store::inspect::trace::{
@@ -60,7 +60,7 @@ impl Read for ReadStepTimes {
         query!(TIMES, uuid(&self.job))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<SortedMap<Arc<str>, StepTimes>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<BTreeMap<Arc<str>, StepTimes>, RowError> {
         let times = |row: &Row| -> Result<(Arc<str>, StepTimes), RowError> {
             let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
             Ok((
@@ -107,7 +107,7 @@ impl Read for FindBusySteps {
         query!(BUSY, uuid(&self.job), TRACED_DESCENDANTS_MAX as i64)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<SortedSet<MailSource>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<BTreeSet<MailSource>, RowError> {
         rows.iter().map(|row| Ok(MailSource(row.try_get(0)?))).collect()
     }
 }

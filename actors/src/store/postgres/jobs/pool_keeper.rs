@@ -1,11 +1,11 @@
 //! Keeps a connection open for a node's transactional handlers, and reports when there is none.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
 use actix_rt::time::timeout;
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use tokio::sync::watch;
@@ -21,11 +21,11 @@ use crate::store::postgres::bounds::SHORTAGE_PAUSE;
 /// retries it instead, until the channel is dropped.
 pub async fn keep_connected(
     pool: Arc<Transactions>,
-    handlers: SortedSet<HandlerName>,
+    handlers: BTreeSet<HandlerName>,
     store: StoreHandle,
     arbiter: &ArbiterHandle,
-) -> watch::Receiver<SortedSet<HandlerName>> {
-    let (sender, mut unconnected) = watch::channel(SortedSet::new());
+) -> watch::Receiver<BTreeSet<HandlerName>> {
+    let (sender, mut unconnected) = watch::channel(BTreeSet::new());
     arbiter.spawn(async move {
         tokio::select! {
             () = keep(&pool, &handlers, &store, &sender) => {}
@@ -38,15 +38,15 @@ pub async fn keep_connected(
 
 async fn keep(
     pool: &Transactions,
-    handlers: &SortedSet<HandlerName>,
+    handlers: &BTreeSet<HandlerName>,
     store: &StoreHandle,
-    unconnected: &watch::Sender<SortedSet<HandlerName>>,
+    unconnected: &watch::Sender<BTreeSet<HandlerName>>,
 ) {
     let mut refusals = pool.is_refused.subscribe();
     drop(pool.connection().await);
     loop {
         let is_refused = *refusals.borrow_and_update();
-        unconnected.send_replace(if is_refused { handlers.clone() } else { SortedSet::new() });
+        unconnected.send_replace(if is_refused { handlers.clone() } else { BTreeSet::new() });
         if !is_refused {
             _ = refusals.changed().await;
         } else if timeout(SHORTAGE_PAUSE, refusals.changed()).await.is_err()

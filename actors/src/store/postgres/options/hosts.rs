@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::keywords::ConnectionParameters;
 use crate::platform::network::HAS_UNIX_SOCKETS;
 
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 
 const PORT_DEFAULT: u16 = 5432;
 

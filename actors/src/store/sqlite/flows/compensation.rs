@@ -1,8 +1,9 @@
 //! SQLite's rows for the rules of [compensation](meshwork_protocol::store::flows::compensation).
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::clock::StoreTime;
 use meshwork_protocol::store::flows::compensation::{CompensationRows, Descendant, UndoWait};
@@ -152,7 +153,7 @@ impl CompensationRows for CompensationTx<'_> {
     fn take_compensations(&mut self, seq: i64) -> rusqlite::Result<Vec<NewJob>> {
         let mut take = self.0.connection.prepare_cached(TAKE_COMPENSATIONS)?;
         let taken = take.query_map((seq, number(self.0.now.monotonic_ms)), compensation)?;
-        let by_entry: SortedMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
+        let by_entry: BTreeMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
         Ok(by_entry.into_values().collect())
     }
 

@@ -3,7 +3,7 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::flows::compensation::{admit_undoer, close_job};
 use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, outcome_json};

@@ -1,6 +1,6 @@
 //! Reads what a flow needs in order to resume: its changed steps, and the times of its events.
 
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::flows::resume::{
     FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow,

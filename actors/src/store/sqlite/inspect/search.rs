@@ -3,12 +3,12 @@
 //! SQLite cannot seek by a row-value comparison that includes the rowid. A scan therefore resumes
 //! with one statement for each column of the index, from the last column to the first.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::encoding::Suspension;
 use meshwork_protocol::job::metadata::Metadata;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::inspect::search::{
@@ -450,7 +450,7 @@ impl Operation for Describe {
             }
             Self::Prerequisites { of, max } => related(tx, PREREQUISITES, of, *max)?,
             Self::Dependants { of, max } => {
-                SortedSet::from_iter(related(tx, DEPENDANTS, of, *max)?).into_iter().collect()
+                BTreeSet::from_iter(related(tx, DEPENDANTS, of, *max)?).into_iter().collect()
             }
         };
         let mut bodies = tx.connection.prepare_cached(BODY)?;

@@ -1,9 +1,9 @@
 //! Reads the times of a flow's steps, and the states of its children.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::inspect::bounds::TRACED_MAIL_MAX;
@@ -105,7 +105,7 @@ impl Operation for FindBusySteps {
         let id = stored_id(tx, &self.job)?;
         let mut read = tx.connection.prepare_cached(DESCENDANTS)?;
         let mut rows = read.query((id.as_bytes(), TRACED_DESCENDANTS_MAX as i64))?;
-        let mut busy = SortedSet::new();
+        let mut busy = BTreeSet::new();
         while let Some(row) = rows.next()? {
             if is_busy(tx, &member(row)?)? {
                 busy.insert(MailSource(row.get(2)?));

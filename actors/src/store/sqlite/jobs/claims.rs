@@ -1,7 +1,8 @@
 //! Claims due jobs for a node, in the order decided by `ClaimRotation`.
 
+use std::collections::BTreeSet;
+
 use meshwork_protocol::job::ClaimedJob;
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::bounds::{CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
@@ -87,7 +88,7 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<OperationResul
     let claimed = if let Some(rules) = tx.limits() {
         claim_gated(tx, &rules, request, (owner, set))?
     } else {
-        let seqs = select(tx, request, (owner, set), &SortedSet::new())?;
+        let seqs = select(tx, request, (owner, set), &BTreeSet::new())?;
         Claimed { jobs: claim(tx, seqs, owner, request)?, ..Claimed::default() }
     };
     Ok(Ok(Claimed { left: tx.rotation.borrow_mut().end_claim(), ..claimed }))

@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::debounce::{BurstLeader, yields};
 use meshwork_protocol::store::limits::bounds::SHARE_MAX;
 use rusqlite::OptionalExtension;

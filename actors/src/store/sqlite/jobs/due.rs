@@ -1,8 +1,9 @@
 //! Reads due jobs from the database for the claim rules.
 
+use std::collections::BTreeSet;
+
 use meshwork_protocol::fair::BlockedKinds;
 use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::jobs::claims::{AffinityFilter, DueJob, DueJobs};
@@ -64,7 +65,7 @@ pub(crate) fn select(
     tx: &Tx<'_>,
     request: &ClaimDue,
     (owner, set): (i64, i64),
-    closed: &SortedSet<i64>,
+    closed: &BTreeSet<i64>,
 ) -> rusqlite::Result<Vec<u64>> {
     let mut due = DueRows::new(tx, owner, &request.except.kinds)?;
     due.skips_suspects = request.except.suspects;
@@ -82,7 +83,7 @@ pub(crate) struct DueRows<'a> {
     /// The seq of the claiming node.
     pub(crate) owner: i64,
     /// The tenant and handler pairs whose jobs are excluded.
-    pub(crate) except: SortedSet<(Tenant, i64)>,
+    pub(crate) except: BTreeSet<(Tenant, i64)>,
     /// Whether crash suspects are excluded.
     pub(crate) skips_suspects: bool,
 }
@@ -107,11 +108,11 @@ impl<'a> DueRows<'a> {
     pub(crate) fn handlers(
         &self,
         set: i64,
-        except: &SortedSet<HandlerName>,
+        except: &BTreeSet<HandlerName>,
     ) -> rusqlite::Result<Vec<(LaneSeqs, i16)>> {
         let set = self.tx.set(set)?;
         let except = except.iter().map(|name| self.tx.handler(name));
-        let except: SortedSet<i64> = except.collect::<Result<_, _>>()?;
+        let except: BTreeSet<i64> = except.collect::<Result<_, _>>()?;
         let mut next = self.tx.connection.prepare_cached(NEXT_HANDLER)?;
         let (mut due, mut rest) = (Vec::new(), &set[..]);
         while let Some(first) = rest.first() {

@@ -5,13 +5,14 @@
 //! stored as dead jobs that record the error. Rows are imported (*admitted*) in the order of their
 //! commits.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::job::ERROR_BYTES_MAX;
 use meshwork_protocol::jobs::bounds::INSERTS_MAX;
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::options::{OPTIONS, OptionKind};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request};
 use rusqlite::OptionalExtension;
 use serde::Deserialize;
@@ -102,9 +103,9 @@ impl Operation for Admit {
 fn with_booleans(text: &[u8]) -> Vec<u8> {
     let items = serde_json::from_slice::<Vec<&RawValue>>(text);
     let items = items.map(|items| items.iter().map(|item| item.get().as_bytes()).collect());
-    let mut words = SortedMap::new();
+    let mut words = BTreeMap::new();
     for item in items.unwrap_or_else(|_| vec![text]) {
-        let fields: SortedMap<String, &RawValue> = serde_json::from_slice(item).unwrap_or_default();
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(item).unwrap_or_default();
         let switches = OPTIONS.iter().filter(|option| option.kind == OptionKind::Switch);
         for value in switches.filter_map(|option| fields.get(option.name)).map(|it| it.get()) {
             let word = match value {

@@ -3,9 +3,10 @@
 //! `settle.rs` first checks whether any job is waiting. If no job is waiting, finishing a job costs
 //! nothing extra.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Prerequisite};
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::jobs::prerequisites::{NewDependant, PREREQUISITES_PAGE_MAX};
 use meshwork_protocol::store::{PrerequisitePage, ReadPrerequisites};
 use rusqlite::OptionalExtension;
@@ -116,7 +117,7 @@ pub(crate) fn settle(
     let mut awaited_by = tx.connection.prepare_cached(AWAITED_BY)?;
     let mut note_end = tx.connection.prepare_cached(NOTE_END)?;
     // Maps each updated dependant to whether it has to be cancelled.
-    let mut updated = SortedMap::<i64, bool>::new();
+    let mut updated = BTreeMap::<i64, bool>::new();
     for seq in ended {
         let waits = awaited_by
             .query_map((seq, *room as i64), |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;

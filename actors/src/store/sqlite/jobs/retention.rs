@@ -2,7 +2,7 @@
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::jobs::bulk::Delete;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};

@@ -1,7 +1,8 @@
 //! Requeues dead and cancelled jobs, and finds the jobs that were cancelled because of them.
 
+use std::collections::BTreeMap;
+
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::jobs::retry::{
     DependencyEdge, RequeuedJob, RetryCandidate, RetryPlan, plan,
 };
@@ -158,7 +159,7 @@ impl Operation for CancelledDependants {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(DEPENDANTS)?;
-        let mut dependants = SortedMap::new();
+        let mut dependants = BTreeMap::new();
         for job in with_bursts(tx, &self.jobs)? {
             let mut rows = read.query([job.as_bytes()])?;
             while dependants.len() < self.max

@@ -1,12 +1,12 @@
 //! Reads and writes the SQLite rows with which the `protocol` crate enforces mesh-wide limits.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
-use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
@@ -314,14 +314,14 @@ impl GatedJobs for ClaimTx<'_> {
 
     fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
         let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
-        let lanes = due.handlers(self.set, &SortedSet::new())?;
+        let lanes = due.handlers(self.set, &BTreeSet::new())?;
         lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
     }
 
     fn select(
         &mut self,
         except: &ClaimFilter,
-        closed: &SortedSet<HandlerQueue>,
+        closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> rusqlite::Result<Vec<u64>> {
         let closed = closed.iter().map(|lane| self.seq(lane)).collect::<Result<_, _>>()?;

@@ -9,6 +9,7 @@
 //! The node is not notified when a claimed job is cancelled, expires or is paused. The store
 //! refuses to start such a job, and the chunk runs without that job.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Dispatcher;
@@ -17,13 +18,12 @@ use crate::job::JobSpec;
 use crate::jobs::deque::chunk_buffer::{ChunkBuffer, PendingChunk};
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, ChunkRule};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 impl Dispatcher {
     /// Sets the batch handlers of a new dispatcher.
     #[must_use]
-    pub fn with_chunks(mut self, mut rules: SortedMap<HandlerName, ChunkRule>) -> Self {
+    pub fn with_chunks(mut self, mut rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
         for (handler, rule) in rules.iter_mut() {
             // A chunk larger than the handler's concurrency limit could never fill.
             let limit = self.deque.gates().concurrency_of(handler).unwrap_or(u32::MAX);

@@ -12,6 +12,7 @@
 //!
 //! If the deque is low and the store is empty, the node tries to fill the free space by stealing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ClaimInFlight, Dispatcher, Effect};
@@ -24,7 +25,6 @@ use crate::job::{ClaimedJob, Permit};
 use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::jobs::executor;
 use crate::jobs::polling::{ClaimTrigger, Fill};
-use crate::sorted::SortedMap;
 use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
@@ -344,7 +344,7 @@ impl Dispatcher {
     /// Handles the *rivals* of a claim: earlier jobs in other lanes, for which the claim left
     /// permits unused. Nudges the nodes that serve those lanes, and schedules a check that the
     /// permits get used.
-    fn yield_to(&mut self, now: Instant, rivals: SortedMap<HandlerQueue, Rival>) {
+    fn yield_to(&mut self, now: Instant, rivals: BTreeMap<HandlerQueue, Rival>) {
         let router = self.router.clone();
         for (lane, Rival { priority, seq }) in rivals {
             let serves = |node: &NodeId, _| router.peers().runs(node, &lane);

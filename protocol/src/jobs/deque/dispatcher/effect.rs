@@ -1,5 +1,6 @@
 //! The inputs and effects of the dispatcher.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,6 @@ use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::PeerProfile;
 use crate::member::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::time::Instant;
@@ -88,7 +88,7 @@ pub enum Input {
     /// The hash ring has changed.
     Ring(Arc<HashRing>),
     /// The other members that are present now.
-    Members(SortedMap<NodeId, PeerProfile>),
+    Members(BTreeMap<NodeId, PeerProfile>),
     /// The generation that holds the node's claims from now on.
     Generation(Generation),
     /// A peer reports that the store has jobs for this node, or will have.
@@ -109,7 +109,7 @@ pub enum Input {
     /// The answer to [`Effect::ReadUnserved`], or `None` if the request failed.
     Unserved(Option<Vec<UnservedHandler>>),
     /// The handlers for which the node has no database connection from now on.
-    Unconnected(SortedSet<HandlerName>),
+    Unconnected(BTreeSet<HandlerName>),
     /// A peer has died or left, and needs no more hints.
     PeerEnded(NodeId),
     /// The result of an insert. Each plan from [`Dispatcher::enqueue`](super::Dispatcher::enqueue)

@@ -1,6 +1,7 @@
 //! Leaves the messages of durable actors to their host, and forwards the events that the host
 //! needs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Dispatcher, Effect, Input, InsertPlan};
@@ -8,20 +9,19 @@ use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::ExecutorReport;
 use crate::jobs::host_event::{HostEvent, MeshView};
 use crate::jobs::notice::Notice;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::nudge::Nudge;
 
 impl Dispatcher {
     /// Tells the dispatcher that its node has a host of durable actors, which runs the messages of
     /// `handlers`.
     #[must_use]
-    pub fn with_host(mut self, handlers: SortedSet<HandlerName>) -> Self {
+    pub fn with_host(mut self, handlers: BTreeSet<HandlerName>) -> Self {
         self.placement.set_hosted(handlers.clone());
         Self { hosted: Some(handlers), ..self }
     }
 
     /// Sets the tenants whose messages to actors are rejected, each with how long its messages wait.
-    pub fn shed_messages(&mut self, late: SortedMap<Tenant, Duration>) {
+    pub fn shed_messages(&mut self, late: BTreeMap<Tenant, Duration>) {
         self.placement.shed_messages(late);
     }
 

@@ -1,5 +1,6 @@
 //! Accepts new jobs, plans their inserts and processes the results.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use crate::job::obstacle::Obstacle;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::placement::EnqueueRefusal;
-use crate::sorted::SortedMap;
 use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -169,7 +169,7 @@ impl Dispatcher {
         }
         let (mut entries, mut without_space) = (Vec::new(), Vec::new());
         // Delayed jobs get a nudge of their own, so that the node learns their due time.
-        let mut nudges = SortedMap::<(NodeId, bool), Nudge>::new();
+        let mut nudges = BTreeMap::<(NodeId, bool), Nudge>::new();
         for (plan, outcome) in plans.into_iter().zip(outcomes) {
             let is_placed_here = plan.affinity == self.owner.node;
             // An earlier query could overtake the insert on another connection.

@@ -1,6 +1,7 @@
 //! Decides whether a job is allowed to start on this node. A job that is not allowed to start is
 //! released to the store.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Dispatcher, Effect};
@@ -11,7 +12,7 @@ use crate::jobs::deque::chunk_buffer::ChunkBuffer;
 use crate::jobs::deque::order::{Deque, DequeEntry};
 use crate::jobs::deque::permits;
 use crate::jobs::quarantine;
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::Release;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
@@ -181,7 +182,7 @@ impl Dispatcher {
             return;
         }
         // Release the newer jobs too, or they would overtake the oldest.
-        let jobs: SortedMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
+        let jobs: BTreeMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
         let entries = self.deque.take_where(|entry| jobs.contains_key(&entry.job.spec.id));
         let priority = entries.iter().map(|it| it.job.spec.priority).fold(i16::MIN, i16::max);
         let with_reason = |entry: DequeEntry| {

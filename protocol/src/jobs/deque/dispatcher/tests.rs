@@ -910,13 +910,13 @@ fn dispatcher_leaves_jobs_in_the_store_while_their_handler_has_no_connection() {
     let mut it = new(newest_first(64));
     push(&mut it, at_ms(0), [1]);
     trace(&mut it);
-    let unconnected: SortedSet<_> = [spec(0).handler].into();
+    let unconnected: BTreeSet<_> = [spec(0).handler].into();
     it.handle(at_ms(1), Input::Unconnected(unconnected.clone()));
     assert_eq!((it.queued(), it.obstacle(&spec(1), false)), (0, Some(Obstacle::NoConnection)));
     assert_eq!(claim_conditions(&mut it).handlers, unconnected);
     answer(&mut it, at_ms(2), []);
     trace(&mut it);
-    it.handle(at_ms(3), Input::Unconnected(SortedSet::new()));
+    it.handle(at_ms(3), Input::Unconnected(BTreeSet::new()));
     assert!(claim_conditions(&mut it).handlers.is_empty());
 }
 

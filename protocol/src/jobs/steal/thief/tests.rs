@@ -601,7 +601,7 @@ fn low_water_mark_grows_with_steal_latency() {
 #[test]
 fn many_thieves_do_not_all_choose_the_same_victim() {
     let loads = [load("v", 1, 90), load("w", 1, 100), load("x", 1, 80)];
-    let mut asks = SortedMap::new();
+    let mut asks = BTreeMap::new();
     for n in 0..20 {
         let config = StealConfig { asks_max: 1, ..StealConfig::default() };
         let mut it = with_config(&["v", "w", "x"], config, n);

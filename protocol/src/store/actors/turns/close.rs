@@ -7,7 +7,7 @@ use super::requests::{CloseOutcome, CloseTurn, CloseTurns, MessageOutcome};
 use super::rows::{ActorRows, StoredMessage, StoredTimer};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::flows::signals::{PostSignal, Posted, UNREAD_SIGNALS_MAX};
 use crate::store::jobs::insert::NewJob;
 

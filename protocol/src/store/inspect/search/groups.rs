@@ -6,7 +6,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::id::{HandlerName, JobId};
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::inspect::jobs::JobSummary;
 
 /// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.

@@ -1,6 +1,6 @@
 //! Matches text regardless of case, in the same way on every store and in every locale.
 
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 
 /// PostgreSQL cannot store NUL, and keeps this symbol in its place.
 const NUL_SYMBOL: char = '\u{2400}';

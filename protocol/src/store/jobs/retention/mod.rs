@@ -8,6 +8,7 @@ pub mod policy;
 pub mod requests;
 pub mod sweeps;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::periods::{DAY, Retention};
@@ -15,7 +16,7 @@ use self::requests::{ListEnded, Prune, PruneListed};
 use self::sweeps::{PruneCandidate, RetentionRule, message_age, rule_for};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::{OrderBy, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::bounds::PRUNE_MAX;
 use crate::time::Instant;
 
@@ -89,7 +90,7 @@ impl Pruner {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
-            let mut ages: SortedSet<_> = ages.chain([default]).collect();
+            let mut ages: BTreeSet<_> = ages.chain([default]).collect();
             // Messages to actors have a minimum retention period, and a sweep visits each job only
             // once. Messages that are too young for one sweep therefore need another sweep at a
             // greater age.

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use super::periods::Retention;
 use super::sweeps::{PruneCandidate, RetentionRule, check_rule, final_state, rule_for};
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;
-use crate::sorted::{SortedMap, SortedSet, btree_map};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::limits::rules::excerpt;
@@ -140,7 +139,7 @@ impl Periods {
 /// The stored record of the retention rules and the nodes' declarations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    rules: SortedMap<String, StoredRule>,
+    rules: BTreeMap<String, StoredRule>,
     declarations: Vec<RetentionDeclaration>,
 }
 
@@ -156,7 +155,7 @@ struct RetentionDeclaration {
     periods: DeclaredPeriods,
     /// The nodes that declare these periods. For a node without a lease, the value is the time at
     /// which the missing lease was first noticed.
-    nodes: SortedMap<NodeId, Option<u64>>,
+    nodes: BTreeMap<NodeId, Option<u64>>,
 }
 
 impl Policy {
@@ -191,7 +190,7 @@ impl Policy {
     }
 
     /// Notes which nodes are `live`, and forgets those that have been gone for [`DECLARATION_KEPT`].
-    pub fn observe(&mut self, live: &SortedSet<NodeId>, now_ms: u64) {
+    pub fn observe(&mut self, live: &BTreeSet<NodeId>, now_ms: u64) {
         for declaration in &mut self.declarations {
             declaration.nodes.retain(|node, gone_ms| {
                 *gone_ms = (!live.contains(node)).then(|| gone_ms.unwrap_or(now_ms).min(now_ms));
@@ -216,7 +215,7 @@ impl Policy {
         for declaration in &mut self.declarations {
             declaration.nodes.remove(node);
         }
-        let nodes = SortedMap::from([(node.clone(), None)]);
+        let nodes = BTreeMap::from([(node.clone(), None)]);
         match self.declarations.iter_mut().find(|it| it.periods == *periods) {
             Some(same) => same.nodes.extend(nodes),
             None => {
@@ -292,9 +291,10 @@ impl Policy {
             rules.entry(state.name().into()).or_insert(StoredRule { age, is_default: true });
         }
         let status = |(selector, StoredRule { age, is_default }): (String, StoredRule)| {
-            let ages: SortedSet<_> = self.declared(&selector).map(|(_, age)| age).collect();
+            let ages: BTreeSet<_> = self.declared(&selector).map(|(_, age)| age).collect();
             let nodes = self.declared(&selector).filter(|_| ages.len() > 1);
-            let disagreement = btree_map(nodes.map(|(node, age)| (node.clone(), ms(age))));
+            let disagreement =
+                BTreeMap::from_iter(nodes.map(|(node, age)| (node.clone(), ms(age))));
             RetentionStatus { selector, age_ms: ms(age), is_default, disagreement }
         };
         rules.into_iter().map(status).collect()

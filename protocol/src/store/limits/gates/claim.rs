@@ -10,6 +10,7 @@
 //! to unpark some of them.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matching::{Names, Rules};
@@ -19,7 +20,7 @@ use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::QueueName;
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::bounds::{CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
@@ -89,7 +90,7 @@ pub trait GatedJobs: WaitingJobs {
     fn select(
         &mut self,
         except: &ClaimFilter,
-        closed: &SortedSet<HandlerQueue>,
+        closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Self::Error>;
 
@@ -123,8 +124,8 @@ pub fn claim<S: GatedJobs>(
         now_ms,
         max: request.max.min(CLAIM_MAX),
         except: ClaimFilter::clone(&request.except),
-        closed: SortedSet::new(),
-        wakes: SortedMap::new(),
+        closed: BTreeSet::new(),
+        wakes: BTreeMap::new(),
         rivals: Rivals::default(),
         taken: Vec::new(),
     };
@@ -146,9 +147,9 @@ struct GatedClaim<'a, S> {
     now_ms: u64,
     max: usize,
     except: ClaimFilter,
-    closed: SortedSet<HandlerQueue>,
+    closed: BTreeSet<HandlerQueue>,
     /// The recheck times (wakes) to store, by lane and limit key.
-    wakes: SortedMap<(HandlerQueue, Arc<str>), u64>,
+    wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
 }
@@ -356,7 +357,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
         }
-        let used: SortedSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
+        let used: BTreeSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
         let mut scarce = rivals.contested;
         for at in used {
             let reading = &meter.readings[at];

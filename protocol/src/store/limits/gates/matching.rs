@@ -1,10 +1,11 @@
 //! The stored limits, and the matching of names against their patterns.
 
+use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use crate::job::{JobSpec, Permit};
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
 
 /// Identifies a gate: a limit key, tenant, queue or handler.
@@ -35,8 +36,8 @@ pub struct Rules {
 /// The rules of one scope.
 #[derive(Clone, Debug, Default)]
 struct Patterns {
-    exact: SortedMap<Box<str>, LimitRule>,
-    prefixes: SortedMap<Box<str>, LimitRule>,
+    exact: BTreeMap<Box<str>, LimitRule>,
+    prefixes: BTreeMap<Box<str>, LimitRule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

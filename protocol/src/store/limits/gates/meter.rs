@@ -1,12 +1,11 @@
 //! Measures how many more jobs each gate admits, and takes tokens from the gates' buckets when jobs
 //! start.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::bucket::{Bucket, Tokens};
 use super::matching::{Gate, Names, Rules};
-use crate::sorted::SortedMap;
 use crate::store::limits::rules::{Limit, LimitScope};
 
 /// The stored data from which a gate's room is computed.
@@ -132,7 +131,7 @@ pub fn closed_gate<'a, R: GateRows>(
 
 /// Counts the starts of one request per rate-limited gate.
 #[derive(Debug, Default)]
-pub struct Starts(SortedMap<Gate, (Limit, u64)>);
+pub struct Starts(BTreeMap<Gate, (Limit, u64)>);
 
 impl Starts {
     /// Counts the start of a job.

@@ -6,12 +6,13 @@
 //! that serve that lane.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::meter::{GateRows, GateUsage};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::job::queue::{HandlerQueue, queue_name};
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::jobs::affinity::Rival;
 use crate::store::jobs::claims::{AffinityFilter, DueJobs};
 use crate::store::limits::bounds::RIVALS_MAX;
@@ -76,11 +77,11 @@ pub fn first_queued<D: DueJobs>(
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The sorted rivals at each gate checked so far.
-    at_gate: SortedMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
+    at_gate: BTreeMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
     /// The gates at which the claim has left a permit for a rival.
-    pub(super) contested: SortedSet<usize>,
+    pub(super) contested: BTreeSet<usize>,
     /// The lanes for which the claim has left permits, each with its first job.
-    pub(super) lanes: SortedMap<HandlerQueue, Rival>,
+    pub(super) lanes: BTreeMap<HandlerQueue, Rival>,
 }
 
 impl Rivals {
@@ -117,7 +118,7 @@ impl Rivals {
 fn find<S: WaitingJobs>(
     store: &S,
     except: &ClaimFilter,
-    overtaken: &SortedSet<HandlerQueue>,
+    overtaken: &BTreeSet<HandlerQueue>,
     GateUsage { gate: (scope, name), .. }: &GateUsage,
     max: usize,
 ) -> Result<Vec<(JobSortKey, HandlerQueue)>, S::Error> {

@@ -3,7 +3,7 @@
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::job::encoding::Halted;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::{

@@ -1,7 +1,7 @@
 //! Executes the requests that read what changed while a flow was suspended.
 
 use crate::job::JobState;
-use crate::sorted::OrderBy;
+use crate::sort::OrderBy;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::flows::resume::{FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow};

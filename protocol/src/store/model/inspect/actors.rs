@@ -1,10 +1,10 @@
 //! Implements the [operators' reads of actors](crate::store::inspect::actors) for the in-memory table.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use crate::id::Tenant;
-use crate::sorted::SortedSet;
 use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 use crate::store::actors::state::StateKey;
 use crate::store::clock::StoreTime;
@@ -48,8 +48,8 @@ impl Apply<ReadActors> for JobTable {
             Ok(ActorRow {
                 state: self.read_state(key, 0),
                 timers: timers.take(LISTED_TIMERS_MAX).collect(),
-                messages: jobs.map_or(0, SortedSet::len).min(m.messages_max),
-                first: jobs.and_then(SortedSet::first).map(|(_, seq)| self.rows[seq].spec.id),
+                messages: jobs.map_or(0, BTreeSet::len).min(m.messages_max),
+                first: jobs.and_then(BTreeSet::first).map(|(_, seq)| self.rows[seq].spec.id),
                 following: listed.skip(1).map(|(_, seq)| self.rows[seq].spec.id).collect(),
             })
         })

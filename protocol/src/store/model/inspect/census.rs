@@ -1,11 +1,11 @@
 //! Implements the requests of a [census](crate::store::inspect::census) for the in-memory table.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use crate::id::QueueName;
 use crate::job::encoding::Halted;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::inspect::census::*;
@@ -81,11 +81,11 @@ impl JobTable {
         let lines = self.due.get(of).into_iter().flat_map(DueSet::lines);
         match part {
             CensusPart::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
-            CensusPart::Fronts => Box::new(lines.filter_map(SortedSet::first).map(|(_, seq)| *seq)),
+            CensusPart::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),
             CensusPart::Overdue | CensusPart::Distant => Box::new(timed()),
             CensusPart::Parked => Box::new(lots.flatten().map(|(_, _, seq)| *seq)),
             CensusPart::Later => {
-                let parked: usize = lots.map(SortedSet::len).sum();
+                let parked: usize = lots.map(BTreeSet::len).sum();
                 let behind = self.behind.get(of).into_iter().flat_map(move |behind| {
                     let is_blocked = move |seq: &&u64| !self.rows[*seq].is_parked;
                     behind.iter().filter(is_blocked).take(behind.len().saturating_sub(parked))
@@ -134,7 +134,7 @@ impl Apply<WriteCensus> for JobTable {
 impl Apply<ReadBasis> for JobTable {
     fn apply(&mut self, now: StoreTime, ReadBasis: &ReadBasis) -> StoreResult<CensusBasis> {
         let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
-        let sets: SortedSet<_> =
+        let sets: BTreeSet<_> =
             live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect();
         let rules = self.gates.rules.statuses().into_iter().rev().take(RULES_MAX);
         let rule = |LimitStatus { target, limit, is_default, .. }| SetLimit {
@@ -164,7 +164,7 @@ impl Apply<ListLanes> for JobTable {
             has_queued: self.due.contains_key(of),
             has_later: self.later.contains_key(of) || self.behind.contains_key(of),
         };
-        Ok(all.collect::<SortedMap<_, _>>().into_iter().take(LANES_MAX).map(lane).collect())
+        Ok(all.collect::<BTreeMap<_, _>>().into_iter().take(LANES_MAX).map(lane).collect())
     }
 }
 

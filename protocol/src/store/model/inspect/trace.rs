@@ -1,10 +1,9 @@
 //! Reads the times of a flow's steps, and the states of its children, from the in-memory table.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::id::JobId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::MailSource;
@@ -22,8 +21,8 @@ impl Apply<ReadStepTimes> for JobTable {
         &mut self,
         now: StoreTime,
         m: &ReadStepTimes,
-    ) -> StoreResult<SortedMap<Arc<str>, StepTimes>> {
-        let Some(seq) = self.seqs.get(&m.job) else { return Ok(SortedMap::new()) };
+    ) -> StoreResult<BTreeMap<Arc<str>, StepTimes>> {
+        let Some(seq) = self.seqs.get(&m.job) else { return Ok(BTreeMap::new()) };
         let times = |step: &StoredStep| {
             let wake_ms = step.wakes.map(|due| now.wall_ms(due));
             (
@@ -69,8 +68,8 @@ impl Apply<ReadChildEntries> for JobTable {
 }
 
 impl Apply<FindBusySteps> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &FindBusySteps) -> StoreResult<SortedSet<MailSource>> {
-        let mut busy = SortedSet::new();
+    fn apply(&mut self, _: StoreTime, m: &FindBusySteps) -> StoreResult<BTreeSet<MailSource>> {
+        let mut busy = BTreeSet::new();
         let Some(seq) = self.seqs.get(&m.job) else { return Ok(busy) };
         let mut family: VecDeque<_> = self.rows[seq]
             .mail

@@ -1,6 +1,7 @@
 //! Implements the requests about affinity for the in-memory table.
 
-use crate::sorted::SortedSet;
+use std::collections::BTreeSet;
+
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::affinity::{KeyedJob, Route, Routed, routed};
@@ -9,7 +10,7 @@ use crate::store::model::{Apply, JobTable};
 impl Apply<Route> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Route) -> StoreResult<Routed> {
         let lanes = self.handlers.get(m.node()).map(|set| self.levels(set)).unwrap_or_default();
-        let (mut jobs, none) = (Vec::new(), SortedSet::new());
+        let (mut jobs, none) = (Vec::new(), BTreeSet::new());
         for range in &m.ranges {
             for (of, _) in &lanes {
                 let Some(due) = self.due_of.get(&(range.node.clone(), (*of).clone())) else {

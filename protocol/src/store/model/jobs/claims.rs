@@ -1,8 +1,9 @@
 //! Implements claims of due jobs for the in-memory table.
 
+use std::collections::BTreeSet;
+
 use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobState};
-use crate::sorted::SortedSet;
 use crate::store::bounds::CLAIM_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -43,7 +44,7 @@ impl JobTable {
         let claimed = if self.gates.are_in_use() {
             self.claim_gated(now, m, &handlers)
         } else {
-            let seqs = self.select(now, m, &handlers, &SortedSet::new());
+            let seqs = self.select(now, m, &handlers, &BTreeSet::new());
             Claimed { jobs: self.claim_rows(now, m, seqs, m.start), ..Claimed::default() }
         };
         Ok(Claimed { left: self.rotation.end_claim(), ..claimed })
@@ -55,13 +56,13 @@ impl JobTable {
         now: StoreTime,
         m: &ClaimDue,
         handlers: &HandlerSet,
-        closed: &SortedSet<HandlerQueue>,
+        closed: &BTreeSet<HandlerQueue>,
     ) -> Vec<u64> {
         let node = &m.owner.node;
         let max = m.max.min(CLAIM_MAX);
         let except = &m.except.kinds;
         let mut rotation = std::mem::take(&mut self.rotation);
-        let none = SortedSet::new();
+        let none = BTreeSet::new();
         let skipped = if m.except.suspects { &self.suspects } else { &none };
         let mut due = InMemory {
             own: &self.due_of,

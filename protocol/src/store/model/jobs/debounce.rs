@@ -1,8 +1,9 @@
 //! Applies the rules of [debouncing](crate::store::jobs::debounce) in the in-memory table.
 
+use std::collections::BTreeSet;
+
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::debounce::{BurstLeader, yields};
 use crate::store::model::JobTable;
@@ -18,7 +19,7 @@ impl JobTable {
         let max_ms = row.spec.terms.debounce.as_ref().and_then(|it| it.max_ms);
         let deadline_ms = max_ms.filter(|_| !is_retry).map(|ms| now.after(ms).ms);
         let was_replaced = row.replaced_by.is_some();
-        let own = Burst { leader: seq, deadline_ms, replaced: SortedSet::new() };
+        let own = Burst { leader: seq, deadline_ms, replaced: BTreeSet::new() };
         self.change(seq, |row| {
             (row.state, row.is_behind, row.replaced_by) = (JobState::Scheduled, true, None);
         });

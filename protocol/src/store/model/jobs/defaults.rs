@@ -1,10 +1,10 @@
 //! Records and applies the [defaults of handlers](crate::store::jobs::defaults) in the in-memory table.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use crate::id::{HandlerName, Owner};
 use crate::job::handlers::HandlerSet;
-use crate::sorted::SortedMap;
 use crate::store::jobs::defaults::{HandlerDefaults, Inherits};
 use crate::store::jobs::insert::NewJob;
 use crate::store::model::JobTable;
@@ -36,7 +36,7 @@ impl JobTable {
     /// Records the handler defaults of a newly registered node, and applies them to the jobs that
     /// were inserted before any defaults were known.
     pub(crate) fn record_defaults(&mut self, owner: &Owner, handlers: &HandlerSet) {
-        let mut first = SortedMap::new();
+        let mut first = BTreeMap::new();
         for (name, defaults) in handlers.defaults() {
             let mut all = self.defaults.remove(name).unwrap_or_default();
             if all.is_empty() {

@@ -1,8 +1,9 @@
 //! Implements pausing, resuming and listing queues for the in-memory table.
 
+use std::collections::BTreeMap;
+
 use crate::id::{JobId, QueueName};
 use crate::job::handlers::HandlerSet;
-use crate::sorted::SortedMap;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::queues::{
@@ -66,7 +67,7 @@ impl Apply<WasQueueUsed> for JobTable {
 
 impl Apply<ListQueues> for JobTable {
     fn apply(&mut self, _: StoreTime, ListQueues: &ListQueues) -> StoreResult<Vec<QueueStatus>> {
-        let mut waiting: SortedMap<QueueName, u64> =
+        let mut waiting: BTreeMap<QueueName, u64> =
             self.paused.keys().map(|queue| (queue.clone(), 0)).collect();
         let due = self.due.iter().map(|(of, jobs)| (of, jobs.len()));
         let later = self.later.iter().map(|(of, jobs)| (of, jobs.len()));

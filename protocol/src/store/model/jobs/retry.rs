@@ -1,9 +1,11 @@
 //! Requeues dead and cancelled jobs in the in-memory table.
 
+use std::collections::BTreeMap;
+
 use crate::id::JobId;
 use crate::job::encoding::TimerOrigin;
 use crate::job::{FinalCause, JobState};
-use crate::sorted::{OrderBy, SortedMap};
+use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::retry::{
@@ -118,7 +120,7 @@ impl Apply<CancelledDependants> for JobTable {
             let has_failed = edge.must_succeed && row.cause == Some(FinalCause::DependencyFailed);
             has_failed.then_some((*seq, row.spec.id))
         });
-        Ok(cancelled.collect::<SortedMap<_, _>>().into_iter().take(m.max).collect())
+        Ok(cancelled.collect::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
     }
 }
 

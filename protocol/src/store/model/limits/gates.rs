@@ -1,5 +1,6 @@
 //! Implements mesh-wide limits for the in-memory table.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,6 @@ use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{JobId, Tenant};
 use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobSpec, JobState};
-use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, InMemory};
@@ -81,7 +81,7 @@ impl JobTable {
     fn waking_lanes<'a>(
         &'a self,
         handlers: &'a HandlerSet,
-    ) -> impl Iterator<Item = (&'a HandlerQueue, &'a SortedSet<(u64, Arc<str>)>)> {
+    ) -> impl Iterator<Item = (&'a HandlerQueue, &'a BTreeSet<(u64, Arc<str>)>)> {
         let lanes = handlers.names().flat_map(|name| of_handler(&self.gates.wakes.by_lane, name));
         lanes.filter(|(lane, _)| self.may_claim(handlers, lane))
     }
@@ -150,7 +150,7 @@ impl WaitingJobs for TableClaim<'_> {
     ) -> Result<Vec<JobSortKey>, Infallible> {
         let JobTable { due_of: own, due: any, keyed, .. } = &*self.table;
         let (node, except, skipped) =
-            (&self.request.owner.node, &BlockedKinds::new(), &SortedSet::new());
+            (&self.request.owner.node, &BlockedKinds::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         first_queued(&mut due, lane, tenant, max)
     }
@@ -206,7 +206,7 @@ impl GatedJobs for TableClaim<'_> {
     fn select(
         &mut self,
         except: &ClaimFilter,
-        closed: &SortedSet<HandlerQueue>,
+        closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Infallible> {
         let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };

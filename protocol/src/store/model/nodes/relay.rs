@@ -28,7 +28,10 @@ impl Apply<SwapParcels> for JobTable {
         let count =
             batch_len(self.parcels.values().filter(|it| is_taken(it)).map(|it| it.1.payload.len()));
         let mut room = 0..count;
-        let taken = self.parcels.take_if(|_, it| is_taken(it) && room.next().is_some());
+        let taken = self
+            .parcels
+            .extract_if(.., |_, it| is_taken(it) && room.next().is_some())
+            .collect::<Vec<_>>();
         Ok(taken.into_iter().map(|(_, (_, parcel))| parcel).collect())
     }
 }

@@ -1,12 +1,11 @@
 //! The table's index of debounced jobs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::jobs::{TableRow, UniqueKey};
 use super::sets::remove_from;
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The jobs that have a debounce key.
 #[derive(Clone, Debug, Default)]
@@ -14,9 +13,9 @@ pub(crate) struct Bursts {
     /// The one or two unfinished bursts of each debounce key, in the order in which they run.
     pub(crate) of: HashMap<UniqueKey, Vec<Burst>>,
     /// For each debounce key, the dead jobs that led a burst and that no newer job has replaced.
-    pub(crate) dead: SortedMap<UniqueKey, SortedSet<u64>>,
+    pub(crate) dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
     /// The finished jobs that each job has replaced.
-    pub(crate) finished: SortedMap<JobId, SortedSet<u64>>,
+    pub(crate) finished: BTreeMap<JobId, BTreeSet<u64>>,
     /// The jobs that have finished or stopped running since the table was last settled.
     pub(crate) changed: Vec<u64>,
 }
@@ -25,7 +24,7 @@ pub(crate) struct Bursts {
 pub(crate) struct Burst {
     pub(crate) leader: u64,
     pub(crate) deadline_ms: Option<u64>,
-    pub(crate) replaced: SortedSet<u64>,
+    pub(crate) replaced: BTreeSet<u64>,
 }
 
 pub(crate) fn key_of(row: &TableRow) -> Option<UniqueKey> {

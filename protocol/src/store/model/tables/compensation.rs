@@ -1,10 +1,11 @@
 //! The records with which the in-memory table orders the unwinding of flows: holds, undo waits and
 //! undoers. [`crate::store::flows::compensation`] defines them and has the rules.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::jobs::SerialKey;
 use super::sets::remove_from;
 use crate::id::JobId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::compensation::UndoWait;
 
 /// An unwinding flow waits for a list of jobs. All its descendants share this position in the list.
@@ -13,16 +14,16 @@ const DESCENDANT: u32 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwindings {
-    holds: SortedMap<JobId, SerialKey>,
-    holders: SortedMap<SerialKey, SortedSet<JobId>>,
+    holds: BTreeMap<JobId, SerialKey>,
+    holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
     /// The jobs that each flow waits for, with their positions.
-    waits: SortedMap<JobId, SortedSet<(u32, JobId)>>,
+    waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
     /// The reverse of `waits`: the flows that wait for each job, with the job's position.
-    awaited: SortedMap<JobId, SortedSet<(u32, JobId)>>,
-    undoers: SortedMap<u64, Option<SerialKey>>,
-    undoers_by_key: SortedMap<SerialKey, SortedSet<u64>>,
+    awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    undoers: BTreeMap<u64, Option<SerialKey>>,
+    undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
     /// The seqs of the stored compensations that have ever died.
-    pub(crate) died: SortedSet<u64>,
+    pub(crate) died: BTreeSet<u64>,
 }
 
 impl Unwindings {
@@ -62,7 +63,7 @@ impl Unwindings {
     }
 
     pub(crate) fn await_compensation(&mut self, flow: JobId, job: JobId) {
-        let last = self.waits.get(&flow).and_then(SortedSet::last);
+        let last = self.waits.get(&flow).and_then(BTreeSet::last);
         self.add_wait(flow, last.map_or(DESCENDANT, |(nth, _)| *nth) + 1, job);
     }
 
@@ -83,7 +84,7 @@ impl Unwindings {
     /// Returns `true` if `job` is a compensation, which stays blocked until it is next in its
     /// flow's unwinding.
     pub(crate) fn is_queued_compensation(&self, job: &JobId) -> bool {
-        self.awaited.get(job).and_then(SortedSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
+        self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
     }
 
     /// Ends all waits for `job`, and returns the flows that were waiting for it.

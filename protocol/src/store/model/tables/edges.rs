@@ -1,16 +1,15 @@
 //! The dependency graph of the in-memory table, which records the prerequisites of each job.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::job::JobState;
-use crate::sorted::{SortedMap, SortedSet};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DependencyGraph {
     /// The prerequisites of each dependant, by the dependant's seq.
     pub(crate) of: HashMap<u64, PrerequisiteList>,
     /// The dependants of each job, each with the job's position in that dependant's list.
-    pub(crate) awaited_by: HashMap<u64, SortedSet<(u64, u32)>>,
+    pub(crate) awaited_by: HashMap<u64, BTreeSet<(u64, u32)>>,
     /// The finished jobs whose dependants have not been updated yet.
     pub(crate) ended: Vec<u64>,
     /// The highest priority of the jobs that became due since the last `take_released`.
@@ -20,7 +19,7 @@ pub(crate) struct DependencyGraph {
 /// A job's prerequisites, in the order in which the job lists them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PrerequisiteList {
-    pub(crate) edges: SortedMap<u32, PrerequisiteEdge>,
+    pub(crate) edges: BTreeMap<u32, PrerequisiteEdge>,
     /// The number of unfinished prerequisites.
     pub(crate) open: usize,
     /// Whether a required prerequisite was never stored, or was deleted without having succeeded.

@@ -1,13 +1,13 @@
 //! The table's rules, buckets and parked jobs of mesh-wide limits.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::jobs::TableRow;
 use super::sets::remove_from;
 use super::wakes::WakeIndex;
 use crate::job::JobSpec;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
@@ -20,10 +20,10 @@ pub(crate) type LaneKey = (HandlerQueue, Arc<str>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LimitState {
     pub(crate) rules: Arc<Rules>,
-    pub(crate) buckets: SortedMap<Gate, Bucket>,
+    pub(crate) buckets: BTreeMap<Gate, Bucket>,
     /// The buckets by the time at which they are full.
-    pub(crate) filling: SortedSet<(u64, Gate)>,
-    pub(crate) parked: SortedMap<LaneKey, SortedSet<JobSortKey>>,
+    pub(crate) filling: BTreeSet<(u64, Gate)>,
+    pub(crate) parked: BTreeMap<LaneKey, BTreeSet<JobSortKey>>,
     pub(crate) wakes: WakeIndex,
 }
 

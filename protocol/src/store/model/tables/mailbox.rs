@@ -1,10 +1,11 @@
 //! The entries of one job's mailbox in the in-memory table, with their indexes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::sets::remove_from;
 use crate::id::JobId;
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
+use crate::sort::OrderBy;
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::jobs::insert::NewJob;
 
@@ -78,14 +79,14 @@ impl MailEntry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MailEntries {
     /// The entries, numbered in order of arrival. No number is reused.
-    entries: SortedMap<u64, MailEntry>,
+    entries: BTreeMap<u64, MailEntry>,
     next: u64,
     /// The entries of each source except received signals, ordered by the time at which they became
     /// ready.
-    unread: SortedMap<MailSource, SortedSet<(Option<u64>, u64)>>,
-    signals: SortedMap<(MailSource, Arc<str>), u64>,
+    unread: BTreeMap<MailSource, BTreeSet<(Option<u64>, u64)>>,
+    signals: BTreeMap<(MailSource, Arc<str>), u64>,
     unread_signals: usize,
-    compensations: SortedSet<u64>,
+    compensations: BTreeSet<u64>,
 }
 
 impl MailEntries {

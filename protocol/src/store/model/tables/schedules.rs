@@ -1,10 +1,11 @@
 //! The reference model's storage for schedules.
 
-use crate::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use crate::store::jobs::schedules::ScheduleRow;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScheduleTable {
     pub(crate) edition: i64,
-    pub(crate) rows: SortedMap<String, ScheduleRow>,
+    pub(crate) rows: BTreeMap<String, ScheduleRow>,
 }

@@ -1,13 +1,9 @@
 //! A helper for the indexes that map a key to a set.
 
-use crate::sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Removes `item` from the set of `key`, and removes the set if it becomes empty.
-pub(crate) fn remove_from<K: Ord, T: Ord>(
-    sets: &mut SortedMap<K, SortedSet<T>>,
-    key: &K,
-    item: &T,
-) {
+pub(crate) fn remove_from<K: Ord, T: Ord>(sets: &mut BTreeMap<K, BTreeSet<T>>, key: &K, item: &T) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(item);
         if set.is_empty() {

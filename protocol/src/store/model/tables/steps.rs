@@ -1,9 +1,9 @@
 //! The steps of one job in the in-memory table, with their indexes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::FencingToken;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::flows::mailbox::{Arrival, MailSource};
 use crate::store::flows::steps::StepRecord;
@@ -51,9 +51,9 @@ impl StoredStep {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StepList {
     /// The steps, numbered in the order in which they were stored.
-    steps: SortedMap<u64, StoredStep>,
-    numbers: SortedMap<Arc<str>, u64>,
-    open_waits: SortedSet<(FencingToken, u64)>,
+    steps: BTreeMap<u64, StoredStep>,
+    numbers: BTreeMap<Arc<str>, u64>,
+    open_waits: BTreeSet<(FencingToken, u64)>,
 }
 
 impl StepList {

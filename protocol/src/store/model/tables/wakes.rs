@@ -1,17 +1,17 @@
 //! The times at which claims recheck the parked jobs of each limit key (its *wakes*), indexed by
 //! key and by time.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::sets::remove_from;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::gates::{ON_PERMIT, Wake};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WakeIndex {
-    by_key: SortedMap<Arc<str>, SortedMap<HandlerQueue, u64>>,
-    pub(crate) by_lane: SortedMap<HandlerQueue, SortedSet<(u64, Arc<str>)>>,
+    by_key: BTreeMap<Arc<str>, BTreeMap<HandlerQueue, u64>>,
+    pub(crate) by_lane: BTreeMap<HandlerQueue, BTreeSet<(u64, Arc<str>)>>,
 }
 
 impl WakeIndex {
@@ -28,7 +28,7 @@ impl WakeIndex {
     }
 
     pub(crate) fn lanes_of(&self, key: &str) -> impl Iterator<Item = &HandlerQueue> {
-        self.by_key.get(key).into_iter().flat_map(SortedMap::keys)
+        self.by_key.get(key).into_iter().flat_map(BTreeMap::keys)
     }
 
     pub(crate) fn set(&mut self, wake: &Wake) {

@@ -111,7 +111,7 @@ fn node_stops_yielding_a_permit_to_an_unresponsive_peer() {
     }
     answer(&mut it, now, []);
     it.handle(now + RIVAL_OVERTAKEN, Input::Nudged(Nudge::now(0)));
-    assert_eq!(claim_conditions(&mut it).yields_except, Some(SortedSet::new()));
+    assert_eq!(claim_conditions(&mut it).yields_except, Some(BTreeSet::new()));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn node_keeps_yielding_permits_while_the_competing_lane_makes_progress() {
         let (mut it, mut now, mut overtaken) = (claiming(4), at_ms(0), None);
         for check in 1..=u64::from(RIVAL_CHECKS) {
             let rival = Rival { priority: 5, seq: if is_same_job { 1 } else { check } };
-            for rivals in [SortedMap::new(), [(lane.clone(), rival)].into()] {
+            for rivals in [BTreeMap::new(), [(lane.clone(), rival)].into()] {
                 it.handle(now, Input::Claimed(Some(Claimed { rivals, ..Claimed::default() })));
                 for effect in effects(&mut it) {
                     if let Effect::FindWork { space: permits } = effect {

@@ -47,7 +47,7 @@ impl Node {
             let is_suspect = is_first_suspect && n == first;
             (node(&format!("worker-{n}")), PeerProfile { handlers, is_suspect, is_linked: true })
         };
-        let mut others: SortedMap<_, _> = (first..3).map(worker).collect();
+        let mut others: BTreeMap<_, _> = (first..3).map(worker).collect();
         others.insert(
             node("other"),
             PeerProfile { handlers: HandlersDigest(7), is_suspect: false, is_linked: true },

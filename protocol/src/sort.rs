@@ -1,4 +1,5 @@
-//! A stable sort whose algorithm is compiled once, for all element types.
+//! Sorts with one instantiation of the standard stable sort. A copy for each element type and
+//! comparison would lengthen every user's build.
 
 use std::cmp::Ordering;
 
@@ -49,6 +50,25 @@ fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
             }
             swap(at, source);
             at = source;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn order_by_key_matches_a_stable_sort(mut items: Vec<u8>) {
+            let (mut expected, mut cached) = (items.clone(), items.clone());
+            cached.order_by_cached_key(|it| it % 8);
+            expected.sort_by_key(|it| it % 8);
+            items.order_by_key(|it| it % 8);
+            assert_eq!(items, expected);
+            assert_eq!(cached, expected);
         }
     }
 }
