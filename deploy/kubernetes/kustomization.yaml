@@ -20,4 +20,4 @@ configMapGenerator:
 images:
   - name: meshwork
     newName: registry.example/meshwork
-    newTag: 0.1.4
+    newTag: 0.2.0
