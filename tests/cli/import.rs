@@ -9,6 +9,10 @@ use meshwork_test_support::cli::jobs::{database, decode_output, ids, meshwork, r
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+/// How the error for rows that look like totals or units ends.
+const REMEDY: &str = "pass --suspect-rows skip to leave such rows out, or --suspect-rows take to \
+                      import them as jobs; nothing was stored";
+
 /// A database into which files are imported.
 struct Importer(tempfile::TempDir);
 
@@ -47,10 +51,12 @@ impl Importer {
     }
 }
 
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
+}
+
 /// Returns `text` in each supported combination of encoding and line ends that programs commonly write.
-fn encodings(text: &str) -> [Vec<u8>; 8] {
-    let utf16 =
-        |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+fn encodings(text: &str) -> [Vec<u8>; 6] {
     let windows = format!("\u{feff}{}\r\n\r\n", text.replace('\n', "\r\n"));
     [
         text.into(),
@@ -58,8 +64,6 @@ fn encodings(text: &str) -> [Vec<u8>; 8] {
         text.replace('\n', "\r").into(),
         utf16(&windows, u16::to_le_bytes),
         utf16(&windows, u16::to_be_bytes),
-        utf16(text, u16::to_le_bytes),
-        utf16(text, u16::to_be_bytes),
         windows.into(),
     ]
 }
@@ -101,7 +105,7 @@ fn every_form_of_csv_gives_the_same_jobs() {
         "name^note^zip\nZoë^\"a;b,\n\"\"c\"\"\"^007\nAl^^1.5\n".replace('^', delimiter)
     };
     let importer = Importer::new();
-    let line_ends = [r"\n", r"\n", r"\r", r"\r\n", r"\r\n", r"\n", r"\n", r"\r\n"];
+    let line_ends = [r"\n", r"\n", r"\r", r"\r\n", r"\r\n", r"\r\n"];
     for (bytes, line_end) in encodings(&table(",")).into_iter().zip(line_ends) {
         importer.assert_stores(
             "in",
@@ -185,7 +189,7 @@ fn unmatched_quote_after_a_space_or_in_a_comment_does_not_merge_csv_rows() {
 }
 
 #[test]
-fn csv_rows_that_look_like_totals_or_units_get_a_warning_with_their_line_number() {
+fn csv_rows_that_look_like_totals_or_units_stop_the_import_unless_taken_or_skipped() {
     let importer = Importer::new();
     for (text, expected) in [
         ("item,price\npen,2\nink,3\nTotal,5\n", &[(4, "totals")][..]),
@@ -207,24 +211,116 @@ fn csv_rows_that_look_like_totals_or_units_get_a_warning_with_their_line_number(
         ("name,n\nA,10\nB,25\nC,3\n,38\nExported today,\n", &[(5, "totals")]),
         ("sample,c\n,mol/L\nA,1.2e-3\nB,3.4e-3\nC,<LOD\nD,5\n", &[(2, "units")]),
         ("t,ratio,temp\ns,1,degC\n1,0.2,1.2\n2,0.3,3.4\n5,0.1,4.4\n", &[(2, "units")]),
+        ("file,width,height\n,-,-\na,100,75\nb,640,480\n", &[(2, "units")]),
+        ("file,width,height\nc,-,-\na,100,75\nb,640,480\n", &[]),
         ("id,film\n1,Total Recall\n2,Up\n3,Heat\n", &[]),
         ("name,city,age\nAl,Rome,n/a\nTotal,Paris,3\nBo,,0\n", &[]),
         ("id,zip\n1,EC1A\n2,10115\n3,75001\n", &[]),
     ] {
-        let it = importer.import("in.csv", text, &["a"]);
-        let rows = text.lines().filter(|line| !line.is_empty()).count() - 1;
-        assert_eq!((it.arguments.len(), it.status), (rows, Some(0)), "{text:?}: {it:?}");
-        let warnings: Vec<_> = it.stderr.lines().map(|it| it.split(',').next().unwrap()).collect();
-        let expected = expected
-            .iter()
-            .map(|(n, kind)| format!("warning: line {n} looks like a row of {kind}"));
-        assert_eq!(warnings, expected.collect::<Vec<_>>(), "{text:?}");
+        let import = |flags: &[&str]| importer.import("in.csv", text, &[&["a"], flags].concat());
+        let lines = text.lines().zip(1..).skip(1).filter(|(row, _)| !row.is_empty());
+        let lines: Vec<u32> = lines.map(|(_, line)| line).collect();
+        let taken = import(&["--suspect-rows", "take"]);
+        let outcome = (taken.arguments.len(), &*taken.stderr, taken.status);
+        assert_eq!(outcome, (lines.len(), "", Some(0)), "{text:?}");
+
+        let named = expected.iter().map(|(n, kind)| format!("line {n} looks like a row of {kind}"));
+        let named: Vec<_> = named.collect();
+        let is_job = |line: &u32| expected.iter().all(|(n, _)| n != line);
+        let jobs = taken.arguments.into_iter().zip(lines).filter(|(_, line)| is_job(line));
+        let jobs: Vec<_> = jobs.map(|(job, _)| job).collect();
+        let skipped = import(&["--suspect-rows", "skip"]);
+        assert_eq!((&skipped.arguments, skipped.status), (&jobs, Some(0)), "{text:?}");
+        let notes: String =
+            named.iter().map(|it| format!("note: {it}, and is left out\n")).collect();
+        assert_eq!(skipped.stderr, notes, "{text:?}");
+
+        let Imported { arguments, stderr, status } = import(&[]);
+        let error = format!("error: --from: {}; {REMEDY}\n", named.join(", "));
+        let outcome = if named.is_empty() {
+            (jobs, String::new(), Some(0))
+        } else {
+            (vec![], error, Some(1))
+        };
+        assert_eq!((arguments, stderr, status), outcome, "{text:?}");
     }
-    let it = importer.import("in.csv", format!("a,n\n{}", "x,1\nSubtotal,1\n".repeat(25)), &["a"]);
-    assert_eq!(
-        it.stderr.lines().skip(10).collect::<Vec<_>>(),
-        ["warning: 15 more rows look like totals"]
-    );
+}
+
+#[test]
+fn error_names_the_first_suspect_rows_and_skipping_names_them_all() {
+    let importer = Importer::new();
+    // The table is longer than a batch.
+    let text = format!("a,n\n,kg\n{}", format!("{}Subtotal,50\n", "x,1\n".repeat(50)).repeat(25));
+    let it = importer.import("in.csv", &text, &["a"]);
+    assert_eq!((it.arguments.len(), it.stderr.matches("looks like").count()), (0, 10), "{it:?}");
+    assert!(it.stderr.contains("--from: line 2 looks like a row of units, line 53 "), "{it:?}");
+    assert!(it.stderr.ends_with(&format!("for 26 rows in all; {REMEDY}\n")), "{it:?}");
+    let it = importer.import("in.csv", &text, &["a", "--suspect-rows", "skip"]);
+    assert_eq!(it.arguments, [r#"{"a":"x","n":"1"}"#; 1_250]);
+    assert_eq!((it.stderr.lines().count(), it.status), (26, Some(0)), "{}", it.stderr);
+}
+
+#[test]
+fn declared_encoding_applies_unless_there_is_a_byte_order_mark() {
+    let importer = Importer::new();
+    for text in ["{\"arguments\":{\"a\":\"é\",\"b\":\"🦀\"}}\n", "a,b\né,🦀\n"] {
+        let marked = format!("\u{feff}{text}");
+        for (bytes, encoding) in [
+            (text.into(), "utf-8"),
+            (utf16(text, u16::to_le_bytes), "utf-16le"),
+            (utf16(text, u16::to_be_bytes), "utf-16be"),
+            (utf16(&marked, u16::to_be_bytes), "utf-8"),
+            (marked.into(), "windows-1252"),
+        ] {
+            let it = importer.import("in", bytes, &["a", "--encoding", encoding]);
+            assert_eq!(it.arguments, [r#"{"a":"é","b":"🦀"}"#], "{encoding}: {it:?}");
+        }
+    }
+}
+
+#[test]
+fn invalid_bytes_are_never_stored_as_replacement_characters() {
+    let importer = Importer::new();
+    for (text, stored) in [
+        ("a,b\n1,2\n3,x^y\n4,5\n", &[][..]),
+        ("[\n{},\n{\"arguments\":\"x^y\"}\n]\n", &[]),
+        ("{\"arguments\":1}\n\n{\"arguments\":\"x^y\"}\n{\"arguments\":2}\n", &["1", "2"]),
+    ] {
+        let (before, after) = text.split_once('^').unwrap();
+        let around = |invalid: &[u8]| [before.as_bytes(), invalid, after.as_bytes()].concat();
+        let wide = |text| utf16(text, u16::to_le_bytes);
+        let lone_surrogate = [vec![0xff, 0xfe], wide(before), vec![0, 0xd8], wide(after)].concat();
+        for (bytes, flags) in [
+            (around(b"\xe9"), &["a"][..]),
+            (around(b"\xe9"), &["a", "--encoding", "utf-8"]),
+            (around(b"\xff"), &["a", "--encoding", "shift_jis"]),
+            ([b"\xef\xbb\xbf", &around(b"\xe9")[..]].concat(), &["a"]),
+            (lone_surrogate, &["a"]),
+            (around("\u{fffd}".as_bytes()), &["a"]),
+        ] {
+            let it = importer.import("in", bytes, flags);
+            assert_eq!(it.arguments, stored, "{text:?} {flags:?}: {it:?}");
+            assert_eq!((it.stderr.lines().count(), it.status), (1, Some(1)), "{it:?}");
+            assert!(it.stderr.contains("line 3: the text is not valid Unicode"), "{it:?}");
+            assert!(it.stderr.contains("--encoding"), "{it:?}");
+        }
+    }
+    let cut = utf16("\u{feff}a,b\n1,23", u16::to_le_bytes);
+    let it = importer.import("in", &cut[..cut.len() - 1], &["a"]);
+    assert!(it.stderr.contains("line 2: the text is not valid Unicode"), "{it:?}");
+    importer.assert_stores("in", r#"{"arguments":"\ufffd"}"#, &[r#""\ufffd""#]);
+}
+
+#[test]
+fn every_line_end_counts_as_one_line() {
+    let importer = Importer::new();
+    // The decoder's first read returns three bytes, so it ends within the first CRLF.
+    let lines = ["{}", "", "{", "}", &"x".repeat(3 << 20), "x", "{}"];
+    for end in ["\n", "\r\n", "\r"] {
+        let it = importer.import("in", lines.join(end), &["a"]);
+        let skipped: Vec<_> = it.stderr.lines().map(|it| it.split(':').next().unwrap()).collect();
+        assert_eq!((it.arguments.len(), skipped), (3, vec!["line 5", "line 6"]), "{end:?}");
+    }
 }
 
 #[test]
@@ -294,9 +390,12 @@ fn unsupported_input_is_reported_once_and_stores_nothing() {
         (b"\n{\"arguments\": True}\n{\"arguments\": None}", "not JSON: the object on line 2"),
         (b"// jobs\n[\n{},\n{}\n]\n", "other text precedes the JSON array"),
         (b"```csv\na,b\n1,2\n```\n", "Markdown code fence"),
-        (b"\x1f\x8b\x08\0", "compressed with gzip"),
-        (b"PK\x03\x04", "save it as CSV"),
-        (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
+        (b"\x1f\x8b\x08\0", "unpack a compressed file"),
+        (b"PK\x03\x04\x14\0", "save a workbook as CSV"),
+        (b"\xff\xfe\0\0{\0\0\0", "convert UTF-32"),
+        (&utf16("{}\n{}\n", u16::to_le_bytes), "--encoding utf-16le"),
+        (&utf16("\na,b\n1,2\n", u16::to_le_bytes), "--encoding utf-16le"),
+        (&utf16("[{}]", u16::to_be_bytes), "--encoding utf-16le"),
         (b"[\n{},\n{}\n", "invalid JSON array: EOF while parsing a list"),
         (b"[\n{}\n{}\n]", "invalid JSON array: expected `,` or `]` at line 3"),
         (b"[{}] x", "invalid JSON array"),
@@ -387,8 +486,8 @@ fn interrupted_import_reports_skipped_jobs_and_where_to_resume() {
     let mut stdin = import.stdin.take().unwrap();
     // A job is stored as soon as it has arrived, even if it is pretty-printed and encoded in
     // UTF-16.
-    let text = format!("{{}}\n{}\n{{\n}}\n{{\n", job(1, &[2]));
-    stdin.write_all(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    let text = format!("\u{feff}{{}}\n{}\n{{\n}}\n{{\n", job(1, &[2]));
+    stdin.write_all(&utf16(&text, u16::to_le_bytes)).unwrap();
     while ids(temp.path(), &[]).len() < 2 {}
     kill_process(Pid::from_child(&import), Signal::INT).unwrap();
     let (stdout, stderr, status) = decode_output(&import.wait_with_output().unwrap());

@@ -45,7 +45,8 @@ pub(crate) struct StoreArgs {
                   is missing or was skipped, the job is skipped too.\n\n\
                   CSV needs a header row, and commas, semicolons or tabs between the values. Each \
                   row becomes a job for HANDLER, whose arguments are an object with one string per \
-                  column. A malformed array or CSV file stores nothing.\n\n\
+                  column. A malformed array or CSV file stores nothing. Nor does a CSV file with a \
+                  row that looks like totals or units, unless you pass --suspect-rows.\n\n\
                   Invalid jobs are reported and skipped. A job with an id (a UUID) is stored only \
                   once, so it is safe to import such jobs again. If the database becomes \
                   unavailable during an import, the command retries until it is back.\n\n\
@@ -83,10 +84,19 @@ pub(crate) struct EnqueueArgs {
     )]
     pub(crate) format: Option<InputFormat>,
 
-    /// Encoding of the --from input if it has no byte order mark, such as windows-1252 [default: UTF-8 or
-    /// UTF-16, detected]
+    /// Encoding of the --from input if it has no byte order mark, such as windows-1252 [default: utf-8]
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "arguments", value_parser = parse_encoding)]
     pub(crate) encoding: Option<&'static Encoding>,
+
+    /// What to do with CSV rows that look like totals or units [default: store nothing, and name the rows]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "ACTION",
+        requires = "from",
+        conflicts_with = "arguments"
+    )]
+    pub(crate) suspect_rows: Option<SuspectRowAction>,
 
     #[command(flatten)]
     pub(crate) options: JobFlags<false>,
@@ -101,6 +111,14 @@ pub(crate) enum InputFormat {
     Json,
     /// A header row, then one row per job.
     Csv,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SuspectRowAction {
+    /// Import them as jobs.
+    Take,
+    /// Leave them out, and print their line numbers.
+    Skip,
 }
 
 fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {

@@ -29,7 +29,8 @@ impl JobFactory {
     /// Builds a job from a line of JSON, with the flags as defaults.
     pub(super) fn of_line(&self, line: &[u8]) -> Result<NewJob, String> {
         let mut job = JobJson::parse(line).map_err(|e| e.to_string())?;
-        if let Some(json) = job.arguments.as_mut().filter(|json| json.get().contains('\n')) {
+        if let Some(json) = job.arguments.as_mut().filter(|json| json.get().contains(['\n', '\r']))
+        {
             *json = compact(json);
         }
         job.handler = job.handler.or_else(|| self.flags.handler.clone());

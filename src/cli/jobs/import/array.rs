@@ -9,7 +9,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use super::record::{NOT_TEXT, RECORD_BYTES_MAX, RecordLocation};
+use super::record::{NOT_TEXT, RECORD_BYTES_MAX, RecordLocation, as_text};
 use super::spool::Spool;
 
 /// The maximum size of one array item. An item that is merely too large for a job is skipped. This
@@ -20,12 +20,13 @@ const ITEM_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
     let progress = ReadProgress::default();
     let mut json = Deserializer::from_reader(CountingReader { input, progress: &progress });
-    let mut items = Items { spool, progress: &progress, count: 0 };
+    let mut items = Items { spool, progress: &progress, count: 0, undecoded_line: None };
     loop {
         json.deserialize_seq(&mut items).map_err(|e| match e.to_string() {
             _ if e.is_io() => e.into(),
-            text if text.starts_with("invalid unicode") => {
-                io::Error::other(format!("line {}: {NOT_TEXT}", e.line()))
+            text if text.starts_with("invalid unicode") || items.undecoded_line.is_some() => {
+                let line = items.undecoded_line.unwrap_or(e.line() as u64);
+                io::Error::other(format!("line {line}: {NOT_TEXT}"))
             }
             text => io::Error::other(format!("invalid JSON array: {text}")),
         })?;
@@ -78,6 +79,8 @@ struct Items<'a> {
     spool: &'a mut Spool,
     progress: &'a ReadProgress,
     count: u64,
+    /// The first line of an item that could not be decoded.
+    undecoded_line: Option<u64>,
 }
 
 impl<'de> Visitor<'de> for &mut Items<'_> {
@@ -96,6 +99,10 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
             self.count += 1;
             self.progress.item_bytes.set(0);
             let line = self.progress.line.get() - json.matches('\n').count() as u64;
+            if as_text(json.as_bytes()).is_none() {
+                self.undecoded_line = Some(line);
+                return Err(Error::custom(NOT_TEXT));
+            }
             let location = RecordLocation { line, item: Some(self.count) };
             self.spool.push(location, self.count, json.as_bytes()).map_err(Error::custom)?;
         }

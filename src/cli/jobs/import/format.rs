@@ -1,9 +1,10 @@
 //! Detects the format of the input from its first lines.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Cursor, Read};
 
 use serde::de::IgnoredAny;
 
+use super::lines::{is_line_end, read_line};
 use super::objects::Objects;
 use super::record::{InputRecord, RECORD_BYTES_MAX};
 use super::table::{CsvLayout, DELIMITERS};
@@ -17,6 +18,10 @@ const SAMPLE_BYTES: usize = 2 * RECORD_BYTES_MAX;
 
 const UNKNOWN: &str = "the input is not JSON objects, a JSON array, or CSV with a header row; if it \
                        is CSV with one column, pass --format csv";
+
+const BINARY: &str = "the input is not text, because its first line has a NUL byte; unpack a \
+                      compressed file, save a workbook as CSV, convert UTF-32 to UTF-8, or name \
+                      the encoding, as in --encoding utf-16le";
 
 pub(super) enum Format {
     /// JSON objects, each of which starts on a new line.
@@ -38,7 +43,7 @@ pub(super) fn detect(
     let (mut has_late_array, mut is_in_cell) = (false, false);
     while lines < SAMPLE_LINES && sample.len() < SAMPLE_BYTES {
         let start = sample.len();
-        if input.take((SAMPLE_BYTES - start) as u64).read_until(b'\n', &mut sample)? == 0 {
+        if read_line(input.take((SAMPLE_BYTES - start) as u64), &mut sample, SAMPLE_BYTES)? == 0 {
             is_whole = true;
             break;
         }
@@ -47,6 +52,9 @@ pub(super) fn detect(
             continue;
         }
         lines += 1;
+        if lines == 1 && line.contains(&0) {
+            return Err(io::Error::other(BINARY));
+        }
         if !may_be_json {
             continue;
         }
@@ -82,7 +90,7 @@ pub(super) fn detect(
     } else if sample.trim_ascii_start().starts_with(b"[") && !is_declared && !is_named_csv {
         Format::Array
     } else {
-        let whole_lines = sample.iter().rposition(|byte| *byte == b'\n').filter(|_| !is_whole);
+        let whole_lines = sample.iter().rposition(is_line_end).filter(|_| !is_whole);
         let layout = CsvLayout::detect(&sample[..whole_lines.unwrap_or(sample.len())], is_declared);
         match layout {
             Some(layout) if layout.is_evident || is_declared || is_named_csv => {
@@ -102,17 +110,14 @@ pub(super) fn detect(
 /// records but no such object, as with Python dictionaries.
 fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result<()> {
     let (mut objects, mut errors) = (Objects::default(), Vec::new());
-    let mut start = 0;
+    // The lines that are already in the sample are read again, followed by the rest of the input.
+    let mut input = Cursor::new(std::mem::take(sample)).chain(input).take(SAMPLE_BYTES as u64);
     loop {
-        let is_full = errors.len() >= SAMPLE_LINES || start >= SAMPLE_BYTES;
-        if start == sample.len() && !is_full {
-            input.take((SAMPLE_BYTES - start) as u64).read_until(b'\n', sample)?;
-        }
-        let line = sample[start..].split_inclusive(|byte| *byte == b'\n').next();
-        let records = match line {
-            Some(line) => objects.push(line, false),
-            None => [objects.finish(), None],
-        };
+        let start = sample.len();
+        let has_line =
+            errors.len() < SAMPLE_LINES && read_line(&mut input, sample, SAMPLE_BYTES)? > 0;
+        let records =
+            if has_line { objects.push(&sample[start..], false) } else { [objects.finish(), None] };
         for InputRecord { location, json, .. } in records.into_iter().flatten() {
             // A record that is too long or is not text is reported later, during the import.
             let Ok(json) = json else { return Ok(()) };
@@ -124,8 +129,9 @@ fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result
                 Err(_) => errors.push(location),
             }
         }
-        let Some(line) = line else { break };
-        start += line.len();
+        if !has_line {
+            break;
+        }
     }
     match errors[..] {
         [first, _, ..] => Err(io::Error::other(format!(

@@ -9,6 +9,7 @@ mod array;
 mod backlog;
 mod batch;
 mod format;
+mod lines;
 mod objects;
 mod reader;
 mod record;
@@ -17,7 +18,6 @@ mod rows;
 mod spool;
 mod suspects;
 mod table;
-mod text;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -58,7 +58,9 @@ pub(super) async fn run(
     };
     let extension = from.extension().unwrap_or_default();
     let is_named_csv = ["csv", "tsv"].iter().any(|it| extension.eq_ignore_ascii_case(it));
-    let source = ImportSource { bytes, encoding: args.encoding, format: args.format, is_named_csv };
+    let EnqueueArgs { encoding, format, suspect_rows, .. } = *args;
+    let may_wait = length.is_none();
+    let source = ImportSource { bytes, may_wait, encoding, format, suspect_rows, is_named_csv };
     let backlog =
         ImportBacklog::new().map_err(|e| format!("cannot open a temporary database: {e}"))?;
 

@@ -2,7 +2,7 @@
 //!
 //! Only brackets are counted here, so that a malformed object does not affect the objects after it.
 
-use super::record::{InputRecord, NOT_TEXT, RECORD_BYTES_MAX, RecordLocation};
+use super::record::{InputRecord, NOT_TEXT, RECORD_BYTES_MAX, RecordLocation, as_text};
 
 /// The byte order mark, which also occurs in the middle of concatenated files.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -69,7 +69,7 @@ impl Objects {
         let json = if is_too_long {
             let what = if line == self.line { "line" } else { "object" };
             Err(format!("the {what} exceeds the limit of {RECORD_BYTES_MAX} bytes"))
-        } else if str::from_utf8(&text).is_err() {
+        } else if as_text(&text).is_none() {
             Err(NOT_TEXT.into())
         } else {
             Ok(text)

@@ -1,28 +1,35 @@
 //! Reads the input and sends its jobs in batches. This blocks, so it runs on a thread of its own.
 
-use std::io::{self, BufRead, Chain, Cursor, ErrorKind, Read};
+use std::io::{self, BufReader, Chain, Cursor, ErrorKind, Read};
 use std::sync::Arc;
 
 use encoding_rs::Encoding;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use indicatif::ProgressBar;
 use tokio::sync::mpsc::Sender;
 
 use super::batch::{ImportBatch, ImportEntry};
 use super::format::{Format, detect};
+use super::lines::{has_line, read_line};
 use super::objects::Objects;
 use super::record::{InputRecord, RECORD_BYTES_MAX};
 use super::spool::Spool;
-use super::text::TextDecoder;
 use super::{array, table};
-use crate::cli::jobs::args::InputFormat;
+use crate::cli::jobs::args::{InputFormat, SuspectRowAction};
 use crate::cli::jobs::spec::JobFactory;
 use crate::cli::output;
+
+/// The number of bytes that are read at once.
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// The input, with the command-line options that describe it.
 pub(super) struct ImportSource {
     pub(super) bytes: Box<dyn Read + Send>,
+    /// Whether a read can wait for another program, as it does on a pipe.
+    pub(super) may_wait: bool,
     pub(super) encoding: Option<&'static Encoding>,
     pub(super) format: Option<InputFormat>,
+    pub(super) suspect_rows: Option<SuspectRowAction>,
     pub(super) is_named_csv: bool,
 }
 
@@ -43,16 +50,21 @@ impl ImportReader {
     }
 
     fn read(&self, source: ImportSource) -> io::Result<()> {
-        let mut text = TextDecoder::new(self.bar.wrap_read(source.bytes), source.encoding)?;
+        let decoder = DecodeReaderBytesBuilder::new()
+            .encoding(source.encoding)
+            .bom_override(true)
+            .strip_bom(true)
+            .build_with_buffer(self.bar.wrap_read(source.bytes), vec![0; BUFFER_BYTES])?;
+        let mut text = BufReader::with_capacity(BUFFER_BYTES, decoder);
         let (format, sample) = detect(&mut text, source.format, source.is_named_csv)?;
-        let json = |text: TextDecoder<_>| Cursor::new(sample).chain(text.into_rest());
+        let text = Cursor::new(sample).chain(text);
         let mut batch = ImportBatch::default();
         let spool = match format {
-            Format::Objects => return self.stream(json(text)),
+            Format::Objects => return self.stream(text, source.may_wait),
             Format::Array => {
                 batch.counts_items = true;
                 let mut spool = Spool::new()?;
-                array::split(json(text), &mut spool)?;
+                array::split(text, &mut spool)?;
                 spool
             }
             Format::Table(_) if !self.maker.has_handler() => {
@@ -62,10 +74,8 @@ impl ImportReader {
             }
             Format::Table(layout) => {
                 let mut spool = Spool::new()?;
-                let warnings = table::split(text.into_verbatim(), &layout, &mut spool)?;
-                for note in layout.note().into_iter().chain(warnings) {
-                    self.bar.suspend(|| output::err(&note));
-                }
+                let notify = |note: &str| self.bar.suspend(|| output::err(note));
+                table::split(text, &layout, source.suspect_rows, &mut spool, notify)?;
                 spool
             }
         };
@@ -79,16 +89,16 @@ impl ImportReader {
     }
 
     /// Sends JSON objects as they arrive.
-    fn stream(&self, mut input: Chain<Cursor<Vec<u8>>, TextDecoder<impl Read>>) -> io::Result<()> {
+    fn stream(
+        &self,
+        mut input: Chain<Cursor<Vec<u8>>, BufReader<impl Read>>,
+        may_wait: bool,
+    ) -> io::Result<()> {
         let (mut objects, mut batch, mut line) =
             (Objects::default(), ImportBatch::default(), Vec::new());
         loop {
             line.clear();
-            input.by_ref().take(RECORD_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-            let is_cut = line.len() == RECORD_BYTES_MAX && !line.ends_with(b"\n");
-            if is_cut {
-                input.skip_until(b'\n')?;
-            }
+            let is_cut = read_line(&mut input, &mut line, RECORD_BYTES_MAX)? > RECORD_BYTES_MAX;
             let is_end = line.is_empty();
             let records =
                 if is_end { [objects.finish(), None] } else { objects.push(&line, is_cut) };
@@ -96,11 +106,11 @@ impl ImportReader {
                 self.add(record, &mut batch);
             }
             batch.end = objects.end();
-            // Send the batch early if no complete line is buffered, because the next read could
-            // block or fail.
+            // Send the batch early if the next line may be a long time in coming.
             let (sample, text) = input.get_ref();
             let unread = &sample.get_ref()[sample.position() as usize..];
-            if batch.is_full() || !(unread.contains(&b'\n') || text.has_line()) {
+            let is_idle = may_wait && !has_line(unread) && !has_line(text.buffer());
+            if is_end || is_idle || batch.is_full() {
                 self.send(&mut batch)?;
             }
             if is_end {

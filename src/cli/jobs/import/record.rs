@@ -7,8 +7,17 @@ use std::fmt;
 pub(super) const RECORD_BYTES_MAX: usize = 2 << 20;
 
 /// The error for text that cannot be decoded.
-pub(super) const NOT_TEXT: &str =
-    "the text is not valid Unicode; name its encoding, as in --encoding windows-1252";
+pub(super) const NOT_TEXT: &str = "the text is not valid Unicode, or has the replacement character \
+                                   U+FFFD; name its encoding, as in --encoding windows-1252, or \
+                                   correct the character";
+
+/// Returns decoded input as text, unless a part of it could not be decoded.
+///
+/// The decoder passes invalid UTF-8 through, and writes U+FFFD for anything else that is invalid. A
+/// U+FFFD that was in the input cannot be told from those, so it is refused too.
+pub(super) fn as_text(decoded: &[u8]) -> Option<&str> {
+    str::from_utf8(decoded).ok().filter(|text| !text.contains(char::REPLACEMENT_CHARACTER))
+}
 
 /// Where a record starts in the input. Numbers count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,15 +3,16 @@
 //! A quoted value is kept exactly, including its line ends and the whitespace within its quotes. An
 //! unquoted value loses the whitespace around it.
 //!
-//! The crates `csv` and `csv-core` are not used, because they do not report whether a value was
-//! quoted, and never reject input. They drop a quote that was not doubled, let an unclosed quote
-//! consume the rest of the file, and split `a, "b,c"` into three values. Correcting their output
-//! would need the same state machine as splitting the text here.
+//! The crate `csv` is not used, because its parser, `csv-core`, never rejects input and has no
+//! strict mode. An unclosed quote turns the rest of the file into one value, `"the 27" screen"`
+//! loses a quote, and `a, "b,c"` is split into three values. It also does not report whether a value
+//! was quoted, so it trims either every value or none. Checking its output would take a second
+//! parser like this one.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
-use super::record::{NOT_TEXT, RECORD_BYTES_MAX};
+use super::record::{NOT_TEXT, RECORD_BYTES_MAX, as_text};
 
 /// The byte order mark, which can precede a value in concatenated files.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -45,8 +46,8 @@ impl CsvRow {
                          quotes, and write each double quote within it twice";
             return Err(invalid(line, error));
         }
-        let texts = self.cells.iter().map(|cell| str::from_utf8(cell));
-        texts.collect::<Result<_, _>>().map_err(|_| invalid(self.line, NOT_TEXT))
+        let texts = self.cells.iter().map(|cell| as_text(cell));
+        texts.collect::<Option<_>>().ok_or_else(|| invalid(self.line, NOT_TEXT))
     }
 }
 

@@ -8,11 +8,16 @@ use indicatif::ProgressBar;
 
 use super::record::{InputRecord, RecordLocation};
 
-pub(super) struct Spool(BufWriter<File>);
+pub(super) struct Spool {
+    file: BufWriter<File>,
+    /// The lines of the records that were pushed and then removed.
+    removed: Vec<u64>,
+}
 
 impl Spool {
     pub(super) fn new() -> io::Result<Self> {
-        tempfile::tempfile().map(|file| Self(BufWriter::new(file))).map_err(|e| explained(&e))
+        let file = tempfile::tempfile().map_err(|e| explained(&e))?;
+        Ok(Self { file: BufWriter::new(file), removed: Vec::new() })
     }
 
     pub(super) fn push(
@@ -22,8 +27,13 @@ impl Spool {
         json: &[u8],
     ) -> io::Result<()> {
         let numbers = [location.line, location.item.unwrap_or(0), end, json.len() as u64];
-        let written = self.0.write_all(numbers.map(u64::to_le_bytes).as_flattened());
-        written.and_then(|()| self.0.write_all(json)).map_err(|e| explained(&e))
+        let written = self.file.write_all(numbers.map(u64::to_le_bytes).as_flattened());
+        written.and_then(|()| self.file.write_all(json)).map_err(|e| explained(&e))
+    }
+
+    /// Removes the record that starts on `line`. This is meant for a few records only.
+    pub(super) fn remove(&mut self, line: u64) {
+        self.removed.push(line);
     }
 
     /// Returns the records in order, and restarts `bar` to show how many have been read.
@@ -31,12 +41,14 @@ impl Spool {
         self,
         bar: &ProgressBar,
     ) -> io::Result<impl Iterator<Item = io::Result<InputRecord>>> {
-        let mut file = self.0.into_inner().map_err(|e| explained(e.error()))?;
+        let mut file = self.file.into_inner().map_err(|e| explained(e.error()))?;
         bar.set_length(file.stream_position()?);
         bar.set_position(0);
         file.rewind()?;
         let mut file = BufReader::new(bar.wrap_read(file));
-        Ok(std::iter::from_fn(move || next(&mut file).transpose()))
+        let is_removed = move |record: &InputRecord| self.removed.contains(&record.location.line);
+        let records = std::iter::from_fn(move || next(&mut file).transpose());
+        Ok(records.filter(move |record| !record.as_ref().is_ok_and(&is_removed)))
     }
 }
 

@@ -1,11 +1,13 @@
 //! Detects table rows that look like totals or units instead of data.
 //!
-//! Detection is only a guess, since a customer can be named "Total". A suspect row therefore gets a
-//! warning, but is imported like any other.
+//! Detection is only a guess, since a customer can be named "Total". A suspect row therefore stops
+//! the import, unless the user has said whether to take or to skip such rows.
 
-/// The maximum number of totals rows that each get a warning. It is bounded because an exported
-/// report can have a subtotal on every page.
-const WARNINGS_MAX: usize = 10;
+use std::{fmt, io};
+
+/// The maximum number of rows that an error names. An exported report can have a subtotal on every
+/// page.
+const LISTED_MAX: usize = 10;
 
 /// The words with which spreadsheets label a sum.
 const LABELS: [&str; 14] = [
@@ -91,6 +93,52 @@ impl Column {
     }
 }
 
+/// A row that may not be a job.
+#[derive(Clone, Copy)]
+pub(super) struct Suspect {
+    pub(super) line: u64,
+    /// What the row seems to hold.
+    kind: &'static str,
+}
+
+impl fmt::Display for Suspect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {} looks like a row of {}", self.line, self.kind)
+    }
+}
+
+/// The suspect rows that stop an import.
+#[derive(Default)]
+pub(super) struct SuspectList {
+    /// The first rows, in order.
+    listed: Vec<Suspect>,
+    count: usize,
+}
+
+impl SuspectList {
+    pub(super) fn push(&mut self, suspect: Suspect) {
+        self.count += 1;
+        self.listed.insert(self.listed.partition_point(|it| it.line < suspect.line), suspect);
+        self.listed.truncate(LISTED_MAX);
+    }
+
+    /// Fails unless the list is empty.
+    pub(super) fn check(&self) -> io::Result<()> {
+        if self.count == 0 {
+            return Ok(());
+        }
+        let mut rows: Vec<String> = self.listed.iter().map(Suspect::to_string).collect();
+        if self.count > LISTED_MAX {
+            rows.push(format!("and so on for {} rows in all", self.count));
+        }
+        Err(io::Error::other(format!(
+            "{}; pass --suspect-rows skip to leave such rows out, or --suspect-rows take to import \
+             them as jobs",
+            rows.join(", ")
+        )))
+    }
+}
+
 /// A row's line number, and the kinds of its values.
 type Shape = (u64, Vec<CellKind>);
 
@@ -106,13 +154,11 @@ pub(super) struct SuspectRows {
     /// Column statistics since the last row of totals.
     section: Vec<Column>,
     rows: u64,
-    totals: Vec<u64>,
-    unlisted: u64,
 }
 
 impl SuspectRows {
-    /// Takes the values of the next row.
-    pub(super) fn add(&mut self, line: u64, values: &[&str]) {
+    /// Takes the values of the next row, and returns the row if it is already known to be suspect.
+    pub(super) fn add(&mut self, line: u64, values: &[&str]) -> Option<Suspect> {
         let cells: Vec<CellKind> = values.iter().map(|value| CellKind::of(value.trim())).collect();
         let mut texts = values.iter().zip(&cells).filter(|(_, cell)| **cell == CellKind::Text);
         let only_text = texts.next().filter(|_| texts.next().is_none());
@@ -127,7 +173,7 @@ impl SuspectRows {
             has_label && self.section.iter().zip(&cells).any(|(it, cell)| it.is_summed_by(*cell));
         if is_subtotal || is_label(only_text.split_whitespace().next_back()) {
             self.section.clear();
-            return self.note_totals(line);
+            return Some(Suspect { line, kind: "totals" });
         }
         self.section.resize(cells.len(), Column::default());
         self.section.iter_mut().zip(&cells).for_each(|(column, cell)| column.add(*cell));
@@ -136,7 +182,7 @@ impl SuspectRows {
         let mut numeric =
             self.columns.iter().zip(&cells).filter(|(it, _)| it.is_numeric()).peekable();
         if numeric.peek().is_some() && numeric.all(|(_, cell)| *cell == CellKind::Missing) {
-            return;
+            return None;
         }
         self.rows += 1;
         if self.first.is_none() {
@@ -148,26 +194,20 @@ impl SuspectRows {
         {
             self.count(&cells);
         }
+        None
     }
 
     fn count(&mut self, cells: &[CellKind]) {
         self.columns.iter_mut().zip(cells).for_each(|(column, cell)| column.add(*cell));
     }
 
-    fn note_totals(&mut self, line: u64) {
-        if self.totals.len() < WARNINGS_MAX {
-            self.totals.push(line);
-        } else {
-            self.unlisted += 1;
-        }
-    }
-
-    /// Returns the warnings for the whole table.
-    pub(super) fn finish(mut self) -> Vec<String> {
+    /// Returns the first row and the last one if they are suspect, which depends on the whole table.
+    pub(super) fn finish(mut self) -> impl Iterator<Item = Suspect> {
+        let mut totals = None;
         let (first_line, first) = self.first.take().unwrap_or_default();
         if let Some(((line, last), has_label)) = self.latest.take() {
             if has_label || self.is_sum(&first, &last) {
-                self.note_totals(line);
+                totals = Some(Suspect { line, kind: "totals" });
             } else {
                 self.count(&last);
             }
@@ -178,19 +218,10 @@ impl SuspectRows {
         // unit only if the row also has at least two units written as text.
         let texts = numeric.iter().filter(|it| **it == CellKind::Text).count();
         let is_unit = |cell: &CellKind| !matches!(cell, CellKind::Number(it) if *it != Some(1.0) || texts < 2);
-        let is_units = texts > 0 && numeric.iter().all(is_unit);
-        let units = is_units.then_some((first_line, "units"));
-        let rows = units.into_iter().chain(self.totals.iter().map(|line| (*line, "totals")));
-        let warnings = rows.map(|(line, kind)| {
-            format!(
-                "warning: line {line} looks like a row of {kind}, but is imported as a job; if it \
-                 is not one, cancel that job and remove the line"
-            )
-        });
-        let unlisted = self.unlisted;
-        let rest =
-            (unlisted > 0).then(|| format!("warning: {unlisted} more rows look like totals"));
-        warnings.chain(rest).collect()
+        // Counts have no unit, so their row of units holds nothing but marks such as `-`.
+        let is_unitless = numeric.len() > 1 && first.iter().all(|it| *it == CellKind::Missing);
+        let is_units = is_unitless || texts > 0 && numeric.iter().all(is_unit);
+        is_units.then_some(Suspect { line: first_line, kind: "units" }).into_iter().chain(totals)
     }
 
     /// Returns `true` if the row `last` is the sum of the rows above it. Ids such as 1, 2, 3 add up

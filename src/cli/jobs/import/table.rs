@@ -10,10 +10,12 @@ use std::io::{self, BufRead};
 
 use serde_json::Value;
 
+use super::lines::is_line_end;
 use super::record::RecordLocation;
 use super::rows::{CsvRow, CsvRows, invalid};
 use super::spool::Spool;
-use super::suspects::SuspectRows;
+use super::suspects::{Suspect, SuspectList, SuspectRows};
+use crate::cli::jobs::args::SuspectRowAction;
 
 /// The delimiters that are detected. Of those that fit equally well, the last is chosen, because a
 /// comma is the most likely to occur within values.
@@ -35,12 +37,9 @@ pub(super) struct CsvLayout {
 }
 
 impl CsvLayout {
-    /// Returns the layout that fits the first lines best, or `None` if they are not text.
+    /// Returns the layout that fits the first lines best, or `None` if they hold no row.
     pub(super) fn detect(sample: &[u8], trusts_header: bool) -> Option<Self> {
-        let first_line = sample.split(|byte| *byte == b'\n').next()?.trim_ascii_start();
-        if first_line.contains(&0) {
-            return None;
-        }
+        let first_line = sample.split(is_line_end).next()?.trim_ascii_start();
         // Honour Excel's `sep=` line, which declares the delimiter.
         let named = match first_line.strip_prefix(b"\"").unwrap_or(first_line) {
             [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter, ..] => Some(*delimiter),
@@ -71,13 +70,6 @@ impl CsvLayout {
         });
         fits.max_by_key(|(score, _)| *score).map(|(_, layout)| layout)
     }
-
-    /// Returns a note for the user if text above the header is ignored.
-    pub(super) fn note(&self) -> Option<String> {
-        let line = self.header_line;
-        self.has_title
-            .then(|| format!("note: line {line} is the header; the lines above it are ignored"))
-    }
 }
 
 /// Returns the index of the header. If another row could just as well be the header, also returns
@@ -105,12 +97,14 @@ fn find_header(rows: &[CsvRow]) -> (usize, Option<usize>) {
     (at, (is_set_apart && !is_double_spaced).then_some(at + 1))
 }
 
-/// Writes one record per row to `spool`. Returns the warnings about rows that may not be jobs.
+/// Writes one record per row to `spool`. Passes `notify` a note about each line that is left out.
 pub(super) fn split(
     input: impl BufRead,
     layout: &CsvLayout,
+    action: Option<SuspectRowAction>,
     spool: &mut Spool,
-) -> io::Result<Vec<String>> {
+    notify: impl Fn(&str),
+) -> io::Result<()> {
     if let Some(rival) = layout.other_header_line {
         let (upper, lower) = (rival.min(layout.header_line), rival.max(layout.header_line));
         return Err(io::Error::other(format!(
@@ -123,16 +117,30 @@ pub(super) fn split(
         match rows.next()? {
             Some(row) if row.line < layout.header_line => {}
             Some(row) => break row,
-            None => return Ok(Vec::new()),
+            None => return Ok(()),
         }
     };
     let names: Vec<String> = header.texts()?.into_iter().map(as_name).collect();
     check_names(&names, layout.trusts_header).map_err(|error| invalid(header.line, &error))?;
+    if layout.has_title {
+        notify(&format!(
+            "note: line {} is the header; the lines above it are ignored",
+            header.line
+        ));
+    }
     let keys: Vec<String> =
         names.iter().map(|name| Value::from(name.as_str()).to_string()).collect();
     let columns = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
     let is_blank = |value: &str| value.trim_ascii().is_empty();
-    let mut suspects = SuspectRows::default();
+    let (mut suspects, mut undecided) = (SuspectRows::default(), SuspectList::default());
+    let mut is_taken = |suspect: Suspect| {
+        match action {
+            None => undecided.push(suspect),
+            Some(SuspectRowAction::Skip) => notify(&format!("note: {suspect}, and is left out")),
+            Some(SuspectRowAction::Take) => {}
+        }
+        action == Some(SuspectRowAction::Take)
+    };
     while let Some(row) = rows.next()? {
         let values = row.texts()?;
         // Files that were concatenated repeat their header.
@@ -152,7 +160,9 @@ pub(super) fn split(
             );
             return Err(invalid(row.line, &error));
         }
-        suspects.add(row.line, &values[..columns]);
+        if !suspects.add(row.line, &values[..columns]).is_none_or(&mut is_taken) {
+            continue;
+        }
         let mut members = Vec::with_capacity(columns);
         for (at, (name, value)) in names.iter().zip(values).enumerate() {
             if !name.is_empty() {
@@ -166,7 +176,10 @@ pub(super) fn split(
         let json = format!(r#"{{"arguments":{{{}}}}}"#, members.join(","));
         spool.push(RecordLocation::line(row.line), row.end, json.as_bytes())?;
     }
-    Ok(suspects.finish())
+    for suspect in suspects.finish().filter(|suspect| !is_taken(*suspect)) {
+        spool.remove(suspect.line);
+    }
+    undecided.check()
 }
 
 fn check_names(names: &[String], trusts_header: bool) -> Result<(), String> {
