@@ -11,7 +11,7 @@ use crate::sources::texts;
 
 /// Builder methods without a setting, each with the reason. Either their value cannot be written as
 /// text, or they duplicate another method.
-const NO_SETTINGS: [(&str, &str); 37] = [
+const NO_SETTINGS: [(&str, &str); 36] = [
     ("data", "a value of the program"),
     ("wire_versions_ahead", "hidden, for upgrade tests"),
     ("data_later", "a type"),
@@ -37,7 +37,6 @@ const NO_SETTINGS: [(&str, &str); 37] = [
     ("keyring", "reads"),
     ("limit", "kept in the store; the binary has `meshwork limits`"),
     ("links", "what stands between the node and its network"),
-    ("node_id", "reads"),
     ("periodic", "jobs of the program"),
     ("placement", "threads of the program"),
     ("seed", "one of `seeds`"),
