@@ -157,7 +157,7 @@ async fn idle_connections_and_stalled_readers_leak_no_resources() {
     }
     let mut pipelined = TcpStream::connect(node.address).await.unwrap();
     pipelined
-        .write_all(&b"GET /map.js HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(500))
+        .write_all(&b"GET /app/live/map.js HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(500))
         .await
         .unwrap();
     assert!(tokio::io::copy(&mut pipelined, &mut tokio::io::sink()).await.unwrap_or(0) < 20_000);

@@ -8,7 +8,7 @@ use super::tab::Tab;
 
 #[test_macros::actix]
 async fn large_mesh_is_animated_unless_reduced_motion_is_preferred() {
-    const TIMES: &str = "(await import('./map.js')).frameTimes";
+    const TIMES: &str = "(await import('./app/live/map.js')).frameTimes";
     let (tab, page) = (Tab::new().await, synthetic_mesh::serve().await);
     tab.prefers("reduced-motion", "reduce").await;
     tab.open(&page.url()).await;

@@ -51,8 +51,9 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
         counted["count"] == 1_200
     })
     .await;
-    let cancel = "async ({ get, post }) => post(`jobs/${(await get('jobs')).jobs[0].id}/cancel`)";
-    tab.value(&format!("import('./api.js').then({cancel})")).await;
+    let cancel =
+        "async ({ call }) => call('POST', `jobs/${(await call('GET', 'jobs')).jobs[0].id}/cancel`)";
+    tab.value(&format!("import('./app/client.js').then({cancel})")).await;
     tab.press("[aria-label='Kill: us-east-1']").await;
     let killed = Instant::now();
     tab.until("$('#members [data-key=us-east-1] .dead')").await;
@@ -74,6 +75,9 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.go("flow?series=tenant:default&span=60").await;
     tab.reload().await;
     tab.until("$('#series').value == 'tenant:default' && $('#span').value == '60'").await;
+    tab.value("$('#series').focus()").await;
+    tab.value("$('#series').value = 'all', $('#series').dispatchEvent(new Event('change'))").await;
+    tab.until("location.hash == '#flow?series=all&span=60' && focused('#series')").await;
     tab.fits_a_phone("demo").await;
     tab.resize(3_840, 2_160).await;
     tab.screenshot("demo-4k").await;
@@ -161,6 +165,7 @@ async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
     tab.confirm("Retry <script>").await;
     tab.view("mesh").await;
     tab.until("total('failed') == 2").await;
+    tab.until("$('#key').value == 'ada' && text('#owner').startsWith('Owner: ')").await;
     tab.go("jobs?status=dead").await;
     tab.press("#all-retry").await;
     tab.confirm_bulk("Retry 1 job?", "1 job retried.").await;

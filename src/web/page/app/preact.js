@@ -5,4 +5,4 @@
 const { preact, preactHooks } = /** @type {Vendored} */ (/** @type {unknown} */ (globalThis));
 
 export const { Fragment, h, options, render } = preact;
-export const { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } = preactHooks;
+export const { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef, useState } = preactHooks;

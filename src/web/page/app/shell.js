@@ -1,4 +1,4 @@
-// The frame of the page: the navigation, the state of the connection, and the choice of the view.
+// The entry point and the frame of the page: the navigation, the state of the connection, and the choice of the view.
 
 import { ActorsView } from "./actors.js";
 import { connection, isStoreDown, node } from "./client.js";
@@ -7,6 +7,10 @@ import { keepFocusAcrossRenders } from "./focus.js";
 import { HistoryView } from "./history.js";
 import { JobsView } from "./jobs.js";
 import { LimitsView } from "./limits.js";
+import { streamCut } from "./live/feed.js";
+import { MeshView } from "./live/mesh.js";
+import { PassesView } from "./live/passes.js";
+import { ThroughputView } from "./live/throughput.js";
 import { NodesView } from "./nodes.js";
 import { OverviewView } from "./overview.js";
 import { Card, loaded } from "./parts.js";
@@ -15,35 +19,31 @@ import { useResource } from "./resource.js";
 import { href, route } from "./route.js";
 import { SchedulesView } from "./schedules.js";
 import { Account, TokenForm, session } from "./session.js";
-import { Shared } from "./shared.js";
 import { SingletonsView } from "./singletons.js";
 import { capital, sentence, shortId, timeOfDay } from "./text.js";
 
 /** @import { ComponentChildren, ComponentType } from "preact" */
 /** @import { Session } from "./model.js" */
 /** @import { Route } from "./route.js" */
-/** @typedef {(name: string | undefined) => void} ShowLive */
 
-/** @type {Map<string, ComponentType<{ route: Route }>>} */
-const VIEWS = new Map(Object.entries({
+const STORE_VIEWS = {
   overview: OverviewView, jobs: JobsView, actors: ActorsView, singletons: SingletonsView,
   history: HistoryView, limits: LimitsView, schedules: SchedulesView, nodes: NodesView,
-}));
-/** The views of the serving node's event stream, which main.js draws. */
-const LIVE_VIEWS = ["mesh", "flow", "passes"];
+};
+/** The views of the serving node's event stream. */
+const LIVE_VIEWS = { mesh: MeshView, flow: ThroughputView, passes: PassesView };
+/** @type {Map<string, ComponentType<{ route: Route }>>} */
+const VIEWS = new Map(Object.entries({ ...STORE_VIEWS, ...LIVE_VIEWS }));
 const SESSION_EVERY_MS = 30_000;
 
 /** @param {string} view */
 const label = (view) => (view === "flow" ? "Throughput" : capital(view));
 
-/** Why the event stream is interrupted, and when its last event arrived. */
-export const streamCut = new Shared(/** @type {{ reason: string, heardMs?: number } | null} */ (null));
-
 /** A hook that returns the name of the view to show. The default depends on the session. */
 function useView() {
   const [{ view }, current] = [route.use(), session.use()];
   if (view === "dead") return "jobs";
-  if (VIEWS.has(view) || LIVE_VIEWS.includes(view)) return view;
+  if (VIEWS.has(view)) return view;
   return current && (current.demo ? "mesh" : "overview");
 }
 
@@ -67,7 +67,7 @@ function Header() {
   const link = (name) => h("a", { key: name, href: href(name), "aria-current": name === current ? "page" : undefined }, label(name));
   return h(Fragment, null,
     h("h1", null, h("img", { src: "icon.svg", alt: "" }), "meshwork"),
-    h("nav", { "aria-label": "Views" }, h("div", null, [...VIEWS.keys()].map(link)), h("div", null, LIVE_VIEWS.map(link))),
+    h("nav", { "aria-label": "Views" }, [STORE_VIEWS, LIVE_VIEWS].map((views) => h("div", null, Object.keys(views).map(link)))),
     h(Account, null),
     h(Connection, null));
 }
@@ -78,21 +78,14 @@ function Boundary({ children }) {
   return error ? h("p", { class: "callout red", role: "alert" }, `This view failed: ${error}. Reload the page.`) : children;
 }
 
-/** @param {{ showLive: ShowLive }} props */
-function SignedIn({ showLive }) {
+function SignedIn() {
   const resource = /** @type {import("./resource.js").Resource<Session>} */ (useResource("session", SESSION_EVERY_MS));
   const [name, current] = [useView(), route.use()];
-  const live = resource.data && LIVE_VIEWS.find((it) => it === name);
 
   useLayoutEffect(() => {
     session.set(resource.data);
-    document.body.classList.toggle("read-only", resource.data?.role === "viewer");
     return () => session.set(undefined);
   }, [resource.data]);
-  useLayoutEffect(() => {
-    showLive(live);
-    return () => showLive(undefined);
-  }, [live]);
   useEffect(() => {
     const item = name === "actors" ? current.id : `Job ${shortId(current.id)}`;
     document.title = [current.id ? item : name && label(name), "meshwork"].filter(Boolean).join(" · ");
@@ -114,8 +107,7 @@ function SignedIn({ showLive }) {
   return View && h(Boundary, { key: name }, h(View, { route: current }));
 }
 
-/** @param {{ showLive: ShowLive }} props */
-function Main({ showLive }) {
+function Main() {
   const { state, reason = "" } = connection.use();
   useEffect(() => void (["token", "login"].includes(state) && closeDialog()), [state]);
   if (state === "token") return h(Card, { id: "locked", title: "Sign in" }, h("p", null, sentence(reason)), h(TokenForm, null));
@@ -124,16 +116,10 @@ function Main({ showLive }) {
       h("p", null, "Sign in to the application that serves this page, and then reload it."),
       h("div", { class: "buttons" }, h("button", { class: "primary", onClick: () => location.reload() }, "Reload")));
   }
-  return h(SignedIn, { showLive });
+  return h(SignedIn, null);
 }
 
-/**
- * Renders the page.
- * @param {ShowLive} showLive Called with the name of the live view to draw, or with nothing to stop drawing.
- */
-export function start(showLive) {
-  keepFocusAcrossRenders();
-  addEventListener("hashchange", closeDialog);
-  const roots = { header: h(Header, null), app: h(Main, { showLive }), dialogs: h(() => dialog.use(), null) };
-  for (const [id, root] of Object.entries(roots)) render(root, /** @type {HTMLElement} */ (document.getElementById(id)));
-}
+keepFocusAcrossRenders();
+addEventListener("hashchange", closeDialog);
+const roots = { header: h(Header, null), app: h(Main, null), dialogs: h(() => dialog.use(), null) };
+for (const [id, root] of Object.entries(roots)) render(root, /** @type {HTMLElement} */ (document.getElementById(id)));

@@ -24,8 +24,9 @@ import { h } from "./preact.js";
  * @param {(row: Row) => string} table.key
  * @param {(row: Row) => boolean} [table.isMarked]
  * @param {ComponentChildren} table.empty Shown instead of a table without rows.
+ * @param {boolean} [table.keepsColumns] Stays a table on a narrow screen, for a parent that scrolls.
  */
-export function table({ label, columns, rows, key, isMarked, empty }) {
+export function table({ label, columns, rows, key, isMarked, empty, keepsColumns }) {
   if (rows.length === 0) return empty && h("p", { class: "empty" }, empty);
   const shown = columns.filter((column) => column !== false);
   /** @param {Column<Row>} column */
@@ -34,7 +35,7 @@ export function table({ label, columns, rows, key, isMarked, empty }) {
   /** @param {Row} row */
   const line = (row) => h("tr", { role: "row", key: key(row), "data-key": key(row), class: isMarked?.(row) ? "marked" : undefined },
     shown.map((column) => h("td", { role: "cell", class: column.class, "data-title": column.title }, column.cell(row))));
-  return h("table", { role: "table", class: "rows", "aria-label": label },
+  return h("table", { role: "table", class: keepsColumns ? undefined : "rows", "aria-label": label },
     h("thead", { role: "rowgroup" }, h("tr", { role: "row" }, shown.map(head))),
     h("tbody", { role: "rowgroup" }, rows.map(line)));
 }

@@ -1,10 +1,11 @@
-// Formats counts, rates and times for the views of the store. An unknown value is a dash.
+// Formats counts, rates and times. An unknown value is a dash.
 
 import { node } from "./client.js";
 
 const WHOLE = new Intl.NumberFormat(undefined, { maximumFractionDigits: 0 });
 const ROUGH = new Intl.NumberFormat(undefined, { notation: "compact", maximumSignificantDigits: 2 });
 const SMALL = new Intl.NumberFormat(undefined, { maximumSignificantDigits: 2 });
+const SHARE = new Intl.NumberFormat(undefined, { maximumSignificantDigits: 3 });
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });
 /** The last time that a `Date` can hold. */
@@ -25,6 +26,7 @@ const known = (format) => (value) => (value == null ? "–" : format(value));
 export const whole = known(WHOLE.format);
 export const estimate = known((value) => `≈${ROUGH.format(value)}`);
 export const decimal = known((value) => (value < 10 ? SMALL : WHOLE).format(value));
+export const percent = known((share) => `${SHARE.format(100 * share)} %`);
 export const date = known((ms) => DATE.format(Math.min(ms, DATE_MAX_MS)));
 export const timeOfDay = known(TIME.format);
 

@@ -1,7 +1,15 @@
 // The picture of the mesh. Nodes and links are drawn when the state changes; a frame copies that, and adds what moves.
 
-import { byId, set, surface } from "./dom.js";
-import { count } from "./format.js";
+import { Fragment, h, useLayoutEffect } from "../preact.js";
+import { whole } from "../text.js";
+import { pointerOf, surface, useCanvas } from "./canvas.js";
+
+/** @import { Spot, Surface } from "./canvas.js" */
+/** @import { Demo, Load, Member, Movement, Steal } from "./state.js" */
+/** @typedef {Member & Spot & { radius: number }} Placed */
+/** @typedef {Spot & { number: number, reach: number, name: string | false }} Region */
+/** @typedef {{ regions: Region[], placed: Placed[] }} Layout */
+/** @typedef {{ from: Spot, to: Spot, at: number, bend: number }} Flight `at` is the time of departure. */
 
 const TURN = 2 * Math.PI;
 /** Time between two events, over which what moved is spread. */
@@ -14,18 +22,39 @@ const DOTS_MAX = { steal: 14, event: 250 };
 const NAMED_MAX = 12;
 const LINKS_MAX = 10;
 
-const canvas = byId("map");
+const LEGEND = {
+  "state alive": "alive (fill shows load)", "state suspect": "suspected", "state dead": "dead or left",
+  "line blue": "gossip", "dot orange": "stolen jobs",
+};
+
 const still = document.createElement("canvas");
 const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
-let screen, nodes, lastFrame;
-let [pulses, dots, isMoving] = [[], [], false];
+/** @type {Surface} */
+let screen;
+/** @type {Map<string, Placed>} */
+let nodes = new Map();
+let [pulses, dots] = /** @type {Flight[][]} */ ([[], []]);
+let [isMoving, lastFrame] = [false, 0];
 
-/** Milliseconds between the last frames of the animation. */
+/**
+ * Milliseconds between the last frames of the animation.
+ * @type {number[]}
+ */
 export const frameTimes = [];
 
+/** @type {(from: Spot, to: Spot, share: number) => Spot} */
 const between = (from, to, share) => ({ x: from.x + share * (to.x - from.x), y: from.y + share * (to.y - from.y) });
 
+/** @type {<End>(ends: End[]) => End[][]} */
+const pairs = (ends) => ends.flatMap((from, nth) => ends.slice(nth + 1).map((to) => [from, to]));
+
+/**
+ * @param {Spot} centre
+ * @param {number[]} reach The two radii of the ellipse.
+ * @param {Member[]} members
+ * @param {number} radius
+ */
 function around(centre, [wide, high], members, radius) {
   return members.map((member, nth) => {
     const [angle, out] = [(TURN * nth) / members.length, members.length > 1 ? 1 : 0];
@@ -33,6 +62,11 @@ function around(centre, [wide, high], members, radius) {
   });
 }
 
+/**
+ * @param {Member[]} members
+ * @param {Surface} surface
+ * @returns {Layout}
+ */
 function inACircle(members, { width, height }) {
   const high = Math.min(width, height) / 2 - 4;
   const radius = Math.max(0.1, Math.min(1.6, (2.6 * high) / members.length));
@@ -40,6 +74,12 @@ function inACircle(members, { width, height }) {
   return { regions: [], placed: around({ x: width / 2, y: height / 2 - 0.8 }, reach, members, radius) };
 }
 
+/**
+ * @param {Member[]} members
+ * @param {Demo} demo
+ * @param {Surface} surface
+ * @returns {Layout}
+ */
 function inRegions(members, demo, { width, height }) {
   const isCrowded = members.length > demo.regions.length;
   const reach = Math.min(isCrowded ? 3 : 1.9, width / (isCrowded ? 10 : 16));
@@ -57,15 +97,24 @@ function inRegions(members, demo, { width, height }) {
   return { regions, placed: regions.flatMap((it) => around(it, [reach, reach], it.members, radius)) };
 }
 
-/** Half full when all slots are in use; the rest is the deque, on a logarithmic scale. */
-function fill({ running, slots, queued } = {}) {
-  if (!slots) return 0;
+/**
+ * A node is half full when all slots are in use. The rest is the deque, on a logarithmic scale.
+ * @param {Load | undefined} load
+ */
+function fill(load) {
+  if (!load?.slots) return 0;
+  const { running, slots, queued } = load;
   return 0.5 * Math.min(1, running / slots) + 0.5 * Math.min(1, Math.log10(1 + queued / slots) / 2.5);
 }
 
+/**
+ * @param {Surface} surface
+ * @param {Placed} node
+ */
 function drawNode({ pen, colours, line }, { x, y, radius, state, load }) {
   const colour = { alive: colours.green, suspect: colours.yellow }[state] ?? colours.grey;
   const shape = new Path2D();
+  /** @param {number} first */
   const corners = (first) => [0, 1, 2, 3].map((nth) => TURN * (first + nth / 4))
     .map((angle) => ({ x: x + 1.1 * radius * Math.cos(angle), y: y + 1.1 * radius * Math.sin(angle) }));
   if (state === "alive") shape.arc(x, y, radius, 0, TURN);
@@ -85,33 +134,40 @@ function drawNode({ pen, colours, line }, { x, y, radius, state, load }) {
   }
 }
 
+/** @param {Member} member */
 function caption({ state, load }) {
   if (state !== "alive" || !load) return state;
-  return load.queued > 0 ? `${count(load.queued)} in local queue` : load.running > 0 ? "busy" : "idle";
+  return load.queued > 0 ? `${whole(load.queued)} in local queue` : load.running > 0 ? "busy" : "idle";
 }
 
-function drawStill(members, steals, demo) {
+/**
+ * @param {HTMLCanvasElement} canvas
+ * @param {Member[]} members
+ * @param {Steal[]} steals
+ * @param {Demo | undefined} demo
+ */
+function drawStill(canvas, members, steals, demo) {
   const sheet = surface(still, canvas);
   const { colours, line, text, pen } = sheet;
   const { regions, placed } = demo ? inRegions(members, demo, sheet) : inACircle(members, sheet);
   nodes = new Map(placed.map((node) => [node.name, node]));
   const isNamed = placed.length <= (demo ? demo.regions.length : NAMED_MAX);
-  const ends = demo ? regions : isNamed ? placed : [];
-  const pairs = ends.flatMap((from, nth) => ends.slice(nth + 1).map((to) => [from, to]));
-  const links = steals.slice(0, LINKS_MAX).map((it) => ({ ...it, ...way(it.victim, it.thief) })).filter((it) => it.from);
+  const links = steals.slice(0, LINKS_MAX).flatMap(({ victim, thief, jobs }) => way(victim, thief).map((it) => ({ ...it, jobs })));
 
-  for (const pair of pairs) line(pair, colours.edge, 0.08);
+  for (const pair of demo ? pairs(regions) : pairs(isNamed ? placed : [])) line(pair, colours.edge, 0.08);
   pen.globalAlpha = 0.35;
   for (const { from, to, jobs } of links) line([from, to], colours.orange, 0.08 + (0.25 * jobs) / links[0].jobs);
   pen.globalAlpha = 1;
-  for (const [from, to] of demo?.latency && sheet.width > 30 ? pairs : []) {
-    const { x, y } = between(from, to, 0.5);
-    text(`${2 * demo.one_way_ms[from.number][to.number]} ms`, x, y, colours.muted);
+  if (demo?.latency && sheet.width > 30) {
+    for (const [from, to] of pairs(regions)) {
+      const { x, y } = between(from, to, 0.5);
+      text(`${2 * demo.one_way_ms[from.number][to.number]} ms`, x, y, colours.muted);
+    }
   }
   // On a phone, the numbers would cover the names of the nodes.
   for (const { from, to, jobs } of sheet.width > 30 ? links : []) {
     const { x, y } = between(from, to, 0.76);
-    text(count(jobs), x, y, colours.orange);
+    text(whole(jobs), x, y, colours.orange);
   }
   for (const node of placed) drawNode(sheet, node);
   for (const node of isNamed ? placed : []) {
@@ -121,25 +177,35 @@ function drawStill(members, steals, demo) {
   for (const { name, x, y, reach } of regions) if (name) text(name, x, y + reach + 1.6, colours.text);
 }
 
-/** From the rim of one node to that of another; nothing where either is not drawn. */
+/**
+ * Returns the line from the rim of one node to that of another, or no line if either is not drawn.
+ * @param {string} fromName
+ * @param {string} toName
+ */
 function way(fromName, toName) {
   const [from, to] = [nodes.get(fromName), nodes.get(toName)];
-  if (!from || !to || from === to) return undefined;
+  if (!from || !to || from === to) return [];
   const rim = Math.min(0.5, from.radius / Math.hypot(to.x - from.x, to.y - from.y));
-  return { from: between(from, to, rim), to: between(to, from, rim) };
+  return [{ from: between(from, to, rim), to: between(to, from, rim) }];
 }
 
+/** @param {Movement} moved */
 function launch({ gossip, steals }) {
   const now = performance.now();
-  const leaving = (from, to) => ({ ...way(from, to), at: now + Math.random() * EVENT_MS, bend: Math.random() - 0.5 });
+  /** @type {(from: string, to: string) => Flight[]} */
+  const leaving = (from, to) => way(from, to).map((it) => ({ ...it, at: now + Math.random() * EVENT_MS, bend: Math.random() - 0.5 }));
   const each = Math.min(DOTS_MAX.steal, Math.ceil(DOTS_MAX.event / steals.length));
-  const flights = steals.flatMap(([from, to, jobs]) => Array.from({ length: Math.min(jobs, each) }, () => leaving(from, to)));
-  const going = (lasts) => (it) => it.from && now < it.at + lasts;
-  pulses = pulses.concat(gossip.map(([from, to]) => leaving(from, to))).filter(going(PULSE_MS));
+  const flights = steals.flatMap(([from, to, jobs]) => Array.from({ length: Math.min(jobs, each) }, () => leaving(from, to)).flat());
+  /** @type {(lastsMs: number) => (flight: Flight) => boolean} */
+  const going = (lastsMs) => (it) => now < it.at + lastsMs;
+  pulses = pulses.concat(gossip.flatMap(([from, to]) => leaving(from, to))).filter(going(PULSE_MS));
   dots = dots.concat(flights.slice(0, DOTS_MAX.event)).filter(going(FLIGHT_MS));
 }
 
-/** Returns whether anything is still on its way. */
+/**
+ * Returns whether anything is still on its way.
+ * @param {number} now
+ */
 function paint(now) {
   const { pen, width, height, colours, line } = screen;
   pen.drawImage(still, 0, 0, width, height);
@@ -157,28 +223,37 @@ function paint(now) {
   return pulses.some(({ at }) => now < at + PULSE_MS) || dots.some(({ at }) => now < at + FLIGHT_MS);
 }
 
+/** @param {number} now */
 function frame(now) {
   if (lastFrame && frameTimes.push(now - lastFrame) > 600) frameTimes.shift();
   isMoving = paint(now);
-  lastFrame = isMoving && now;
+  lastFrame = isMoving ? now : 0;
   if (isMoving) requestAnimationFrame(frame);
 }
 
-/** `steals` are the totals of links, the greatest first; `moved` is what happened since the last event. */
-export function draw(members, steals, demo, moved) {
-  drawStill(members, steals, demo);
-  screen = surface(canvas);
+/** @param {PointerEvent & { currentTarget: HTMLCanvasElement }} event */
+function onPointerMove(event) {
+  const { x, y } = pointerOf(event);
+  const node = [...nodes.values()].find((it) => Math.hypot(it.x - x, it.y - y) < it.radius);
+  event.currentTarget.title = node ? `${node.name}: ${caption(node)}` : "";
+}
+
+/** @param {{ members: Member[], steals: Steal[], demo?: Demo, moved?: Movement }} props `steals` has the greatest first. */
+export function MeshMap({ members, steals, demo, moved }) {
+  const ref = useCanvas((canvas) => {
+    drawStill(canvas, members, steals, demo);
+    screen = surface(canvas);
+    paint(performance.now());
+  }, [members, steals, demo]);
+  useLayoutEffect(() => {
+    if (!moved || calm.matches) return;
+    launch(moved);
+    if (!isMoving) requestAnimationFrame(frame);
+    isMoving = true;
+  }, [moved]);
   const alive = members.filter(({ state }) => state === "alive").length;
-  set(canvas, { ariaLabel: `The mesh: ${alive} of ${members.length} members are alive; the Members table lists them` });
-  if (moved && !calm.matches) launch(moved);
-  if (isMoving) return;
-  isMoving = paint(performance.now());
-  if (isMoving) requestAnimationFrame(frame);
+  const label = `The mesh: ${alive} of ${members.length} members are alive; the Members table lists them`;
+  return h(Fragment, null,
+    h("canvas", { id: "map", ref, role: "img", "aria-label": label, onPointerMove }),
+    h("ul", { class: "legend" }, Object.entries(LEGEND).map(([mark, meaning]) => h("li", { class: mark }, meaning))));
 }
-
-canvas.onpointermove = ({ offsetX, offsetY }) => {
-  if (!screen) return;
-  const scale = screen.width / canvas.clientWidth;
-  const node = [...nodes.values()].find((it) => Math.hypot(it.x - scale * offsetX, it.y - scale * offsetY) < it.radius);
-  canvas.title = node ? `${node.name}: ${caption(node)}` : "";
-};
