@@ -93,18 +93,18 @@ pub(super) fn node(log: &Log) -> MeshBuilder {
 
 // Recipe: saga
 async fn trip(Trip(id): Trip, cx: FlowContext) -> Result<(), JobError> {
-    cx.compensate("refund", Enqueue::new(&Refund(id))).await?;
+    cx.compensate("refund", Refund(id)).await?;
     cx.step("charge", async move |step| post(&step, "/charges", id).await).await?;
 
     let room = cx.step_with_undo(
         "room",
         async move |step| post(&step, "/rooms", id).await,
-        |&booking| Enqueue::new(&CancelRoom(booking)),
+        |&booking| CancelRoom(booking),
     );
     let flight = cx.step_with_undo(
         "flight",
         async move |step| post(&step, "/flights", id).await,
-        |&booking| Enqueue::new(&CancelFlight(booking)),
+        |&booking| CancelFlight(booking),
     );
     tokio::try_join!(room, flight.max_attempts(10))?;
     Ok(())
@@ -146,7 +146,7 @@ async fn trial(Trial(end): Trial, cx: FlowContext) -> Result<(), JobError> {
 // Recipe: fan-out
 async fn album(Album(photos): Album, cx: FlowContext) -> Result<u64, JobError> {
     let sizes: Vec<u64> = stream::iter(photos)
-        .map(|photo| cx.call(format!("resize {photo}"), Enqueue::new(&Resize(photo))))
+        .map(|photo| cx.call(format!("resize {photo}"), Resize(photo)))
         .buffer_unordered(3)
         .try_collect()
         .await?;
