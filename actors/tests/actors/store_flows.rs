@@ -71,6 +71,7 @@ fn open(path: &Path) -> StoreHandle {
 async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle {
     store.close().await;
     let revert = "
+        ALTER TABLE job_states DROP is_declared;
         ALTER TABLE job_states DROP strikes; ALTER TABLE nodes DROP struck; DROP TABLE meshwork_subscribers;
         ALTER TABLE job_states DROP deferred_key; DROP INDEX meshwork_successors; ALTER TABLE meshwork_mail DROP successor;
         ALTER TABLE job_states DROP run; ALTER TABLE job_states DROP fresh_run; ALTER TABLE job_states DROP version;

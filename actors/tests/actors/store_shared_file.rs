@@ -400,7 +400,7 @@ fn dedicated_file_is_repaired_after_a_restore_from_an_sql_dump() {
 
     let folder = tempfile::tempdir().unwrap();
     let looking = SqliteOptions { upgrade: false, ..SqliteOptions::default() };
-    for version in [1, 6, 7, 10] {
+    for version in [1, 6, 7, 9] {
         let path = folder.path().join(format!("{version}.db"));
         fs::write(&path, fs::read(store_file(&format!("sqlite-{version}.db"))).unwrap()).unwrap();
         let ask = |sql: &str| -> i64 {
@@ -421,6 +421,29 @@ fn dedicated_file_is_repaired_after_a_restore_from_an_sql_dump() {
         drop(SqliteStore::open_shared(&path, &SqliteOptions::default()).unwrap());
         drop(SqliteStore::open(&path, &looking).unwrap());
         assert_eq!(ask("SELECT count(*) FROM job"), jobs);
+    }
+}
+
+#[test]
+fn migration_neither_checks_nor_rewrites_the_applications_views() {
+    use meshwork_test_support::released::store_file;
+
+    let folder = tempfile::tempdir().unwrap();
+    for version in 7..=10 {
+        let path = folder.path().join(format!("{version}.db"));
+        fs::write(&path, fs::read(store_file(&format!("sqlite-{version}.db"))).unwrap()).unwrap();
+        let open = || Connection::open(&path).unwrap();
+        let views = r#"
+            CREATE TABLE gone (x); CREATE VIEW app_stale AS SELECT x FROM gone; DROP TABLE gone;
+            CREATE VIEW app_quoted AS SELECT "text" FROM job_states"#;
+        open().execute_batch(views).unwrap();
+        let definitions = || -> String {
+            let sql = "SELECT group_concat(sql) FROM sqlite_schema WHERE name LIKE 'app%'";
+            open().query_row(sql, [], |row| row.get(0)).unwrap()
+        };
+        let before = definitions();
+        drop(SqliteStore::open(&path, &SqliteOptions::default()).unwrap());
+        assert_eq!(definitions(), before, "version {version}");
     }
 }
 

@@ -23,8 +23,7 @@ pub(crate) fn lacks_rows(
     Ok(version >= 3 && !file.prepare(&layout.adapt("SELECT 1 FROM store"))?.exists([])?)
 }
 
-/// Returns the schema version whose tables, columns and indexes are all in `file`. If several
-/// versions fit, the one with the most of them wins, because a migration may only drop some.
+/// Returns the newest schema version whose tables, columns and indexes are all in `file`.
 pub(crate) fn version_by_tables(
     file: &Connection,
     layout: Layout,
@@ -33,15 +32,14 @@ pub(crate) fn version_by_tables(
     if found.is_empty() {
         return Ok(None);
     }
-    let (blank, mut best) = (Connection::open_in_memory()?, None);
+    let (blank, mut newest) = (Connection::open_in_memory()?, None);
     for (version, scripts) in (1..).zip(MIGRATIONS) {
         scripts.iter().try_for_each(|script| blank.execute_batch(&layout.adapt(script)))?;
-        let expected = parts(&blank)?;
-        if expected.is_subset(&found) {
-            best = best.max(Some((expected.len(), version)));
+        if parts(&blank)?.is_subset(&found) {
+            newest = Some(version);
         }
     }
-    Ok(best.map(|(_, version)| version))
+    Ok(newest)
 }
 
 /// Returns the names of the file's columns and indexes. Skips views and virtual tables, whose

@@ -169,6 +169,8 @@ CREATE TABLE job_states (
     run INTEGER,
     fresh_run INTEGER,
     version INTEGER,
+    -- Unused. Dropping a column fails if the application has an invalid view.
+    is_declared INTEGER,
     -- Whether an ancestor has been compensated, or has discarded the job in a rewind. The job can then never be
     -- retried.
     undone INTEGER

@@ -1,4 +1,4 @@
 -- Schema version 11. `current.sql` describes the resulting tables.
-
--- Every flow takes a `FlowContext`.
-ALTER TABLE job_states DROP COLUMN is_declared;
+--
+-- Drop and rename nothing: SQLite would check and rewrite the application's views and triggers, and fail on one that
+-- it cannot compile.
