@@ -5,9 +5,15 @@ use std::any::type_name;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Deserializer, Error};
 
-/// The beginnings of serde's messages that end with a description of the expected value.
-const MISMATCHES: [&str; 5] =
-    ["invalid type", "invalid value", "invalid length", "unknown variant", "unknown field"];
+/// The beginnings of serde's messages that end with a description of the expected value, each with
+/// the text that follows it.
+const MISMATCHES: [(&str, &str); 5] = [
+    ("invalid type", ": "),
+    ("invalid value", ": "),
+    ("invalid length", " "),
+    ("unknown variant", " `"),
+    ("unknown field", " `"),
+];
 
 /// Decodes `json`.
 ///
@@ -28,7 +34,9 @@ fn describe(path: Option<&serde_path_to_error::Path>, type_name: &str, error: &E
     let message = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
     let message = message.strip_suffix(&position).unwrap_or(&message);
-    let mismatch = MISMATCHES.into_iter().find(|it| message.starts_with(it));
+    let mismatch = MISMATCHES
+        .into_iter()
+        .find_map(|(kind, next)| message.strip_prefix(kind)?.starts_with(next).then_some(kind));
     // A type without fields or variants expects nothing, so the words would be those of the value.
     let expected = message.rsplit_once(", expected ").filter(|it| !it.1.contains("there are no"));
     let problem = match mismatch.zip(expected) {
@@ -67,7 +75,7 @@ mod tests {
         type Error = String;
 
         fn try_from(text: String) -> Result<Self, String> {
-            Err(format!("{text} has the wrong checksum"))
+            Err(format!("invalid length, expected 16 digits but got {text}"))
         }
     }
 
