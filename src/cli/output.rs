@@ -7,8 +7,9 @@
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
 use std::process::ExitCode;
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, mpsc};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::{Duration, Instant};
 
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
@@ -38,16 +39,13 @@ pub(crate) fn exit_code(done: Result<(), String>) -> ExitCode {
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Waits up to [`FLUSH_LIMIT`] for all queued lines to be written. Later lines are dropped.
+/// Waits up to [`FLUSH_LIMIT`] for all queued lines to be written.
 pub(crate) fn flush() {
-    let (done, flushed) = mpsc::channel::<()>();
-    for worker in [&STDOUT, &STDERR].into_iter().filter_map(|it| LazyLock::get(it)?.take_worker()) {
-        let done = done.clone();
-        // Dropping the guard of a full queue prints to stdout, which may be blocked too.
-        _ = std::thread::Builder::new().spawn(move || drop((worker, done)));
+    let deadline = Instant::now() + FLUSH_LIMIT;
+    let streams = [&STDOUT, &STDERR].map(LazyLock::get);
+    while streams.iter().flatten().any(|it| it.has_queued()) && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_micros(200));
     }
-    drop(done);
-    _ = flushed.recv_timeout(FLUSH_LIMIT);
 }
 
 /// The writer for `tracing`, which writes each event at once.
@@ -93,22 +91,33 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
 /// The queue of lines for one output stream's writer thread.
 struct Lines {
     queue: NonBlocking,
-    worker: Mutex<Option<WorkerGuard>>,
+    /// The number of lines that were sent and have not reached the stream, overflows included.
+    unwritten: Arc<AtomicUsize>,
+    /// Never dropped in the program, because dropping the guard of a full queue prints to stdout.
+    _worker: WorkerGuard,
 }
 
 impl Lines {
     fn new(name: &'static str, stream: impl Write + Send + 'static) -> Self {
         let overflows = Arc::new(OnceLock::new());
-        let stream =
-            GapReporter { name, stream, overflows: overflows.clone(), reported: 0, failed: 0 };
+        let unwritten = Arc::new(AtomicUsize::new(0));
+        let stream = GapReporter {
+            name,
+            stream,
+            overflows: overflows.clone(),
+            unwritten: unwritten.clone(),
+            reported: 0,
+            failed: 0,
+        };
         let builder =
             NonBlockingBuilder::default().thread_name(name).buffered_lines_limit(LINES_MAX);
         let (queue, worker) = builder.finish(stream);
         overflows.get_or_init(|| queue.error_counter());
-        Self { queue, worker: Some(worker).into() }
+        Self { queue, unwritten, _worker: worker }
     }
 
     fn send(&self, line: &[u8]) {
+        self.unwritten.fetch_add(1, Ordering::SeqCst);
         let mut queue = self.queue.clone();
         _ = match line.len() > LINE_BYTES_MAX {
             true => queue.write(&[&line[..LINE_BYTES_MAX - 1], b"\n"].concat()),
@@ -116,8 +125,8 @@ impl Lines {
         };
     }
 
-    fn take_worker(&self) -> Option<WorkerGuard> {
-        self.worker.lock().unwrap_or_else(PoisonError::into_inner).take()
+    fn has_queued(&self) -> bool {
+        self.unwritten.load(Ordering::SeqCst) > self.queue.error_counter().dropped_lines()
     }
 }
 
@@ -127,6 +136,7 @@ struct GapReporter<W> {
     stream: W,
     /// Counts the lines that did not fit into the queue.
     overflows: Arc<OnceLock<ErrorCounter>>,
+    unwritten: Arc<AtomicUsize>,
     failed: usize,
     reported: usize,
 }
@@ -143,6 +153,7 @@ impl<W: Write> Write for GapReporter<W> {
         }
         self.failed +=
             usize::from(self.stream.write_all(line).and_then(|()| self.stream.flush()).is_err());
+        self.unwritten.fetch_sub(1, Ordering::SeqCst);
         Ok(line.len())
     }
 
@@ -153,8 +164,8 @@ impl<W: Write> Write for GapReporter<W> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Condvar;
-    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicBool;
+    use std::sync::{Condvar, Mutex};
 
     use meshwork_test_support::wait::until;
 
@@ -219,8 +230,10 @@ mod tests {
         for _ in 0..LINES_MAX + 100 {
             lines.send(b"two\n");
         }
+        assert!(lines.has_queued());
         set_fault(Fault::None);
-        await_written("two\n", LINES_MAX + 1);
+        until("the queue is empty", || !lines.has_queued());
+        assert_eq!(WRITTEN.lock().unwrap().matches("two\n").count(), LINES_MAX + 1);
         lines.send(&[b'x'; 2 * LINE_BYTES_MAX]);
         await_written("x\n", 1);
         let all = WRITTEN.lock().unwrap().clone();
