@@ -43,9 +43,15 @@ pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
 #[derive(Default)]
 struct ReadProgress {
     line_ends: Cell<u64>,
+    last_byte: Cell<u8>,
     /// The line of the last byte that is not whitespace.
     line: Cell<u64>,
     item_bytes: Cell<usize>,
+}
+
+/// Returns whether `byte` is a CR, or an LF that does not follow one.
+fn ends_line(previous: u8, byte: u8) -> bool {
+    byte == b'\r' || (byte == b'\n' && previous != b'\r')
 }
 
 struct CountingReader<'a, R> {
@@ -55,10 +61,10 @@ struct CountingReader<'a, R> {
 
 impl<R: Read> Read for CountingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let ReadProgress { line_ends, line, item_bytes } = self.progress;
+        let ReadProgress { line_ends, last_byte, line, item_bytes } = self.progress;
         let length = self.input.read(buffer)?;
         for byte in &buffer[..length] {
-            if *byte == b'\n' {
+            if ends_line(last_byte.replace(*byte), *byte) {
                 line_ends.set(line_ends.get() + 1);
             } else if !byte.is_ascii_whitespace() {
                 line.set(line_ends.get() + 1);
@@ -98,7 +104,8 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
             }
             self.count += 1;
             self.progress.item_bytes.set(0);
-            let line = self.progress.line.get() - json.matches('\n').count() as u64;
+            let line_ends = json.as_bytes().windows(2).filter(|it| ends_line(it[0], it[1]));
+            let line = self.progress.line.get() - line_ends.count() as u64;
             if as_text(json.as_bytes()).is_none() {
                 self.undecoded_line = Some(line);
                 return Err(Error::custom(NOT_TEXT));
