@@ -9,6 +9,7 @@ mod failure_log;
 mod hints;
 mod import;
 mod jobs;
+mod json_keys;
 #[cfg(target_os = "linux")]
 mod metrics;
 mod node;
