@@ -120,6 +120,15 @@ fn results_are_replayed_in_their_recorded_order_before_new_steps_run() {
 }
 
 #[test]
+fn rewind_to_a_step_of_an_old_journal_discards_the_steps_inside_it() {
+    let encloses = result("\u{1}notes 0", r#"[{"encloses":"quote"}]"#);
+    let stored = [result("before", "0"), encloses, result("courier", "1"), result("quote", "1")];
+    for (step, from) in [("before", "before"), ("courier", "courier"), ("quote", "courier")] {
+        assert_eq!(rewind_point(&stored, step).as_deref(), Some(from));
+    }
+}
+
+#[test]
 fn final_failure_is_replayed_and_reopened_only_if_no_step_followed_it() {
     let it = &mut journal(Vec::new());
     begin(it, "card").unwrap();

@@ -252,7 +252,7 @@ async fn client_receives_hints_on_its_own_channel_even_after_reconnecting() {
 
 #[test_macros::actix]
 async fn parcel_from_a_long_transaction_arrives_without_rescans_of_delivered_parcels() {
-    const POST: &str = "SELECT meshwork.swap_parcels($1, 0, array_fill('b'::text, ARRAY[$2::int]), array_fill('x'::bytea, ARRAY[$2::int]))";
+    const POST: &str = "SELECT meshwork.swap_parcels_since($1, 0, array_fill('b'::text, ARRAY[$2::int]), array_fill('x'::bytea, ARRAY[$2::int]), NULL, NULL, NULL)";
     let t = Subject::postgres().await;
     let swap = SwapParcels { node: stores::node("b"), first: 0, outgoing: Vec::new() };
     let take = async || t.store.call(swap.clone()).await.unwrap().len();

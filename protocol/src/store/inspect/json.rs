@@ -14,8 +14,8 @@ use crate::options::EnqueueOptions;
 use crate::store::flows::steps::StepRecord;
 use crate::time::micros;
 
-/// The JSON form of a job. The top-level options remain for compatibility. New options appear only
-/// in `options`.
+/// The JSON form of a job. `options` can be enqueued again as it is. The keys and the queue also
+/// stand at the top level, as in a listing.
 #[derive(Serialize)]
 struct JobDetailsJson<'a> {
     #[serde(flatten)]
