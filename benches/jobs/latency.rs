@@ -7,7 +7,7 @@ use actix::System;
 use meshwork::prelude::*;
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::stores::{Kind, TempStore};
-use meshwork_protocol::jobs::bounds::NUDGE_PAUSE;
+use meshwork_protocol::dispatch::bounds::NUDGE_PAUSE;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

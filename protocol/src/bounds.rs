@@ -92,7 +92,7 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// round trip.
 pub const RIVAL_CHECK: Duration = Duration::from_millis(20);
 
-/// The maximum number of jobs that count as [work in advance](crate::jobs::bounds::WORK_AHEAD), or
+/// The maximum number of jobs that count as [work in advance](crate::dispatch::bounds::WORK_AHEAD), or
 /// are started before a slot is free. It equals the most jobs that one claim request can fetch.
 pub const JOBS_AHEAD_MAX: usize = 1_024;
 

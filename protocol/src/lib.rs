@@ -23,13 +23,13 @@
 
 pub mod activity;
 pub mod bounds;
+pub mod dispatch;
 pub mod durable;
 pub mod fair;
 pub mod flow;
 pub mod history;
 pub mod id;
 pub mod job;
-pub mod jobs;
 pub mod live;
 pub mod machine;
 pub mod member;

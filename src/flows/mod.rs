@@ -44,6 +44,7 @@ pub(crate) mod context;
 pub(crate) mod engine;
 pub(crate) mod events;
 mod family;
+mod handle;
 mod step;
 mod step_context;
 #[cfg(feature = "postgres-no-provider")]

@@ -1,17 +1,11 @@
 //! [`MeshHandle`], which has the methods that a node and a client share.
 //!
 //! Most methods only translate to [`Admin`](meshwork_actors::admin::Admin). [`Backend`] has the
-//! operations in which a node and a client differ. The methods for durable actors and for
-//! subscriptions are in `actors` and `live`.
+//! operations in which a node and a client differ. The methods of each topic are in its module,
+//! such as `admin`, `flows` and `actors`.
 
 pub(crate) mod backend;
 mod enqueue;
-mod flows;
-mod jobs;
-mod limits;
-mod nodes;
-mod retention;
-mod search;
 pub(crate) mod stalls;
 pub(crate) mod withdraw;
 

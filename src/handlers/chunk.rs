@@ -16,8 +16,8 @@ use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
+use meshwork_protocol::dispatch::executor::ChunkPosition;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::ChunkPosition;
 use meshwork_protocol::sort::OrderBy;
 use tokio::sync::{mpsc, oneshot};
 

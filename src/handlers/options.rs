@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::request::enqueue::MAX_ATTEMPTS_DEFAULT;
+use meshwork_protocol::dispatch::executor::ChunkRule;
 use meshwork_protocol::fair::{Limits, Rate};
 use meshwork_protocol::job::{JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::ChunkRule;
 
 /// The retry, timeout, concurrency and rate settings for one job type.
 ///

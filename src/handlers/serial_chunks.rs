@@ -14,11 +14,11 @@ use meshwork_actors::jobs::hooks::{Hooks, hooked};
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner, Handlers};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::dispatch::bounds::CHUNK_JOBS_MAX;
+use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
-use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk, may_follow,

@@ -16,6 +16,7 @@
 //! ```
 
 mod migrate;
+mod retention;
 pub(crate) mod store;
 mod text;
 

@@ -23,12 +23,12 @@ use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
+use meshwork_protocol::dispatch::deque::Dispatcher;
+use meshwork_protocol::dispatch::lease::LeaseHolder;
+use meshwork_protocol::dispatch::steal::{RateLimit, Thief};
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::jobs::deque::Dispatcher;
-use meshwork_protocol::jobs::lease::LeaseHolder;
-use meshwork_protocol::jobs::steal::{RateLimit, Thief};
 use tokio::sync::watch;
 
 use crate::setup::placement::Arbiters;

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::wire::parcel::ParcelService;

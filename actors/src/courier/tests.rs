@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meshwork_protocol::bounds::PARCEL_BYTES_MAX;
-use meshwork_protocol::jobs::steal::RateLimit;
+use meshwork_protocol::dispatch::steal::RateLimit;
 use meshwork_protocol::member::MemberState;
 use meshwork_protocol::transport::parcels::PARCEL_FRAME_BYTES;
 use meshwork_protocol::wire::parcel::ParcelService;

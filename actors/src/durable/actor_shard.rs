@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::Abortable;
+use meshwork_protocol::dispatch::executor::Serial;
 use meshwork_protocol::durable::bounds::CACHED_IDLE;
 use meshwork_protocol::durable::{Cache, Decoded, TurnOutcome};
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::jobs::executor::Serial;
 
 use super::messages::{InspectRecord, NewTurn, RunTurns, TurnsRan};
 use super::turn_runner::TurnRunner;

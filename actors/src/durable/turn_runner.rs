@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork_protocol::dispatch::executor::ChunkPosition;
 use meshwork_protocol::durable::bounds::FOLLOWER_TIME_MAX;
 use meshwork_protocol::durable::{
     Action, Codec, Decoded, MessageFailure, Turn, TurnData, TurnOutcome, TurnTask, type_of,
 };
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
-use meshwork_protocol::jobs::executor::ChunkPosition;
 use meshwork_protocol::store::actors::turns::MessageOutcome;
 use tokio::sync::watch;
 use tracing::Instrument;

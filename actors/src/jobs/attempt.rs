@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture, Shared};
+use meshwork_protocol::dispatch::bounds::LONG_POLL;
+use meshwork_protocol::dispatch::executor::Serial;
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
-use meshwork_protocol::jobs::bounds::LONG_POLL;
-use meshwork_protocol::jobs::executor::Serial;
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 

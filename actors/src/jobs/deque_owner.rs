@@ -38,16 +38,16 @@ use std::time::Duration;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::id::{Generation, HandlerName};
-use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::jobs::deque::{
+use meshwork_protocol::dispatch::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
     add_newcomers,
 };
-use meshwork_protocol::jobs::host_event::HostEvent;
-use meshwork_protocol::jobs::notice::Notice;
-use meshwork_protocol::jobs::placement::EnqueueRefusal;
-use meshwork_protocol::jobs::roles::PeerProfile;
+use meshwork_protocol::dispatch::host_event::HostEvent;
+use meshwork_protocol::dispatch::notice::Notice;
+use meshwork_protocol::dispatch::placement::EnqueueRefusal;
+use meshwork_protocol::dispatch::roles::PeerProfile;
+use meshwork_protocol::id::{Generation, HandlerName};
+use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;

@@ -29,10 +29,10 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::task::{join_few, spawn};
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
+use meshwork_protocol::dispatch::audit::Audit;
+use meshwork_protocol::dispatch::deque::JobSource;
+use meshwork_protocol::dispatch::lease::{Effect, Input, LeaseHolder};
 use meshwork_protocol::id::{Generation, Owner};
-use meshwork_protocol::jobs::audit::Audit;
-use meshwork_protocol::jobs::deque::JobSource;
-use meshwork_protocol::jobs::lease::{Effect, Input, LeaseHolder};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{
     ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Reaped, Register, Release, Renew,

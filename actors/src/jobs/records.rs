@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::{DequeCounters, InsertPlan, ServiceChange};
+use meshwork_protocol::dispatch::failures::{FailureKind, JobFailure};
+use meshwork_protocol::dispatch::quarantine::QuarantineChange;
 use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::job::queue::queue_name;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
-use meshwork_protocol::jobs::deque::{DequeCounters, InsertPlan, ServiceChange};
-use meshwork_protocol::jobs::failures::{FailureKind, JobFailure};
-use meshwork_protocol::jobs::quarantine::QuarantineChange;
 use meshwork_protocol::store::Inserted;
 
 use crate::jobs::messages::JobEvent;

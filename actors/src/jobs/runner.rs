@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use meshwork_protocol::dispatch::steal::AskError;
 use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::jobs::steal::AskError;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
 use tokio::sync::mpsc;

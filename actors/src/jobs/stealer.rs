@@ -22,11 +22,11 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::task::spawn;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
-use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::jobs::deque::JobSource;
-use meshwork_protocol::jobs::steal::{
+use meshwork_protocol::dispatch::deque::JobSource;
+use meshwork_protocol::dispatch::steal::{
     AskError, Effect, Input, StealCounters, Thief, TransferError,
 };
+use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::member::Member;
 use meshwork_protocol::member::links::LinkObservation;
 use meshwork_protocol::membership::Change;
@@ -377,8 +377,8 @@ impl Handler<ForgetSteals> for Stealer {
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
+    use meshwork_protocol::dispatch::steal::StealConfig;
     use meshwork_protocol::id::Incarnation;
-    use meshwork_protocol::jobs::steal::StealConfig;
     use meshwork_protocol::member::MemberState;
     use meshwork_protocol::member::load::{Load, LoadReport};
     use meshwork_protocol::membership::MembershipEvent;

@@ -25,10 +25,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use meshwork_protocol::dispatch::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
-use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};

@@ -17,8 +17,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures_util::FutureExt as _;
 use futures_util::future::Abortable;
+use meshwork_protocol::dispatch::executor::Input;
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::jobs::executor::Input;
 use tracing::Instrument;
 
 use crate::jobs::attempt::{

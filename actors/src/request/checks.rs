@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::placement::check_job;
 use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::jobs::placement::check_job;
 
 use super::batch::Batch;
 use super::enqueue::{EnqueueError, UntypedEnqueue};

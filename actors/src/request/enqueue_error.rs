@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
+use meshwork_protocol::dispatch::placement::{EnqueueRefusal, PREREQUISITES_MAX};
 #[cfg(doc)]
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::{HandlerName, NameError, Tenant};
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
-use meshwork_protocol::jobs::bounds::INSERTS_MAX;
-use meshwork_protocol::jobs::placement::{EnqueueRefusal, PREREQUISITES_MAX};
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
 use meshwork_protocol::store::limits::rules::LIMIT_KEY_RULE;

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
+use meshwork_protocol::dispatch::placement::PREREQUISITES_MAX;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Overrides, RetryPolicy};
-use meshwork_protocol::jobs::bounds::INSERTS_MAX;
-use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
 use serde_json::value::RawValue;
 

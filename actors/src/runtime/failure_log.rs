@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use actix_rt::time::sleep;
+use meshwork_protocol::dispatch::failures::{FailureKind, FloodFilter, JobFailure, SUMMARY_PERIOD};
 use meshwork_protocol::id::{JobId, Tenant};
-use meshwork_protocol::jobs::failures::{FailureKind, FloodFilter, JobFailure, SUMMARY_PERIOD};
 use tokio::sync::Notify;
 
 /// The log of dead jobs and halted flows, which all actors of a node share.

@@ -5,8 +5,8 @@
 //! it by cloning its handle.
 
 use actix::prelude::*;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::StoreId;
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreTime};
 use meshwork_protocol::wire::nudge::Nudge;

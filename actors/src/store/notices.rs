@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dashmap::DashMap;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::flows::steps::STEPS_MAX;
 use tokio::sync::mpsc;
 

@@ -134,7 +134,7 @@ impl WireMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::deque::fixtures::spec;
+    use crate::dispatch::deque::fixtures::spec;
 
     #[test]
     fn options_of_a_direct_actor_call_survive_encoding() {

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::jobs::bounds::RECORD_AGAIN;
+use crate::dispatch::bounds::RECORD_AGAIN;
 use crate::store::actors::state::StateKey;
 use crate::store::fair_queue::{Account, FairQueue, TrafficClass};
 use crate::store::{StoreError, StoreResult};

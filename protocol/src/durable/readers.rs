@@ -114,8 +114,8 @@ impl Readers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dispatch::deque::fixtures::{at_ms, node};
     use crate::id::Tenant;
-    use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
     fn peer_that_does_not_answer_is_asked_again_until_the_timeout() {

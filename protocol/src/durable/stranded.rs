@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::dispatch::bounds::ORPHANS_MAX;
 use crate::job::Claim;
-use crate::jobs::bounds::ORPHANS_MAX;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Tests two `StoreRoute`s that share the in-memory store, and the rate limit on hints.
 
 use super::*;
-use crate::jobs::deque::fixtures::{at_ms, node, spec};
+use crate::dispatch::deque::fixtures::{at_ms, node, spec};
 use crate::store::{Apply, JobTable, StoreError, StoreTime};
 
 const SERVICE: ParcelService = ParcelService::Singletons;

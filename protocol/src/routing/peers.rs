@@ -114,7 +114,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::jobs::deque::fixtures::{handlers, node, spec};
+    use crate::dispatch::deque::fixtures::{handlers, node, spec};
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 

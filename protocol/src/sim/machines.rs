@@ -1,7 +1,7 @@
 //! Combines the state machines of one node behind a single set of inputs and outputs.
 
+use crate::dispatch::lease;
 use crate::id::Generation;
-use crate::jobs::lease;
 use crate::machine::Machine;
 use crate::member::Member;
 use crate::member::links::LinkObservation;

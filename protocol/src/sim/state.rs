@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::dispatch::outcomes::WaiterId;
+use crate::dispatch::steal::AskError;
 use crate::id::{Generation, JobId, NodeId, Tenant};
 use crate::job::{Due, Recorded, Terms};
-use crate::jobs::outcomes::WaiterId;
-use crate::jobs::steal::AskError;
 use crate::member::process::ProcessToken;
 use crate::membership::members::DialError;
 use crate::schedule;

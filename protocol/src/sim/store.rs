@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::dispatch::audit::Audit;
+use crate::dispatch::{deque, executor, lease, outcomes};
 use crate::durable::host;
 use crate::id::{JobId, StoreId};
 use crate::job::{Claim, ClaimedJob, JobSpec};
-use crate::jobs::audit::Audit;
-use crate::jobs::{deque, executor, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{FlowReply, Message, SimStoreCall, ToActors, ToDeque, ToHandler, ToStealer};
 use crate::store::flows::mailbox::ChildKind;

@@ -1,9 +1,9 @@
 //! Tests when a client looks up its enqueued jobs. Each lookup should come when the job is likely
 //! to have finished.
 
+use meshwork_protocol::dispatch::outcomes::{Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Recorded};
-use meshwork_protocol::jobs::outcomes::{Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::JobRow;
 use meshwork_protocol::time::Instant;

@@ -8,12 +8,12 @@ use meshwork_protocol::bounds::{
     FINISHED_IDS_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX,
     NAME_BYTES_MAX, PLAIN_MEMBER_BYTES_MAX, STEAL_BATCH_MAX, TAGS_BYTES_MAX,
 };
+use meshwork_protocol::dispatch::bounds::INLINE_ARGUMENT_BYTES_MAX;
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, Tenant,
 };
 use meshwork_protocol::job::handlers::HandlersDigest;
 use meshwork_protocol::job::{Claim, ClaimedJob, Due, JobSpec};
-use meshwork_protocol::jobs::bounds::INLINE_ARGUMENT_BYTES_MAX;
 use meshwork_protocol::member::load::{Load, LoadReport};
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Accusers, Member, MemberState};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::idle::{IdleReading, IdleWatch, READING_PAUSE};
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::jobs::idle::{IdleReading, IdleWatch, READING_PAUSE};
 use meshwork_protocol::store::{ClaimsOf, Leases, NextDue, StoreError};
 
 use crate::node::handle::mesh::Mesh;

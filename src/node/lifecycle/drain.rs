@@ -22,7 +22,7 @@ use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::Close;
-use meshwork_protocol::jobs::drain::{
+use meshwork_protocol::dispatch::drain::{
     Drain, DrainPhase, Effect, Input, PhaseResult, Report, STOP_PHASE_TIMEOUT,
 };
 use meshwork_protocol::machine::Machine;

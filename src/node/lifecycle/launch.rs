@@ -23,12 +23,12 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_actors::store::postgres::{Transactions, keep_connected};
+use meshwork_protocol::dispatch::lease::LeaseHolder;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::jobs::lease::LeaseHolder;
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::jobs::retention::Pruner;
 use meshwork_protocol::store::jobs::retention::policy::NodeRetention;

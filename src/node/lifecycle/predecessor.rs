@@ -3,7 +3,7 @@
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::process;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::jobs::lease::{LeaseConfig, Predecessor, Succession};
+use meshwork_protocol::dispatch::lease::{LeaseConfig, Predecessor, Succession};
 use meshwork_protocol::store::{LeaseOf, LeaseRow, Reap, Reaped, StoreError};
 
 /// Returns whether the process that holds a lease has exited, or `None` if that is unknown.

@@ -8,13 +8,13 @@ use std::time::Duration;
 use meshwork_actors::durable::turn_runner::Codecs;
 use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
 use meshwork_actors::request::enqueue::Job;
+use meshwork_protocol::dispatch::bounds::CHUNK_JOBS_MAX;
+use meshwork_protocol::dispatch::executor::ChunkRule;
+use meshwork_protocol::dispatch::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
-use meshwork_protocol::jobs::executor::ChunkRule;
-use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::flows::context::FLOW;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
-use meshwork_protocol::jobs::drain::Report;
+use meshwork_protocol::dispatch::drain::Report;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use actix_rt::time::{sleep, timeout};
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::dispatch::failures::{FailureKind, JobFailure};
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::jobs::failures::{FailureKind, JobFailure};
 use meshwork_protocol::store::{ClaimsOf, Describe, StoreResult};
 use tokio::sync::Mutex;
 

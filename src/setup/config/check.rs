@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use meshwork_protocol::dispatch::lease::LeaseConfig;
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::{NodeId, QueueName, Tenant};
-use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::bounds::SEEDS_MAX;
 use meshwork_protocol::store::QueueSet;

@@ -20,10 +20,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meshwork_actors::store::StoreClock;
+use meshwork_protocol::dispatch::deque::DequeConfig;
+use meshwork_protocol::dispatch::lease::LeaseConfig;
 use meshwork_protocol::fair::{OptionsError, TenantOptions};
 use meshwork_protocol::id::NameError;
-use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::member::tags::{Tags, TagsError};
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::passes::bounds::PASS_NO_WORKER_AFTER;

@@ -12,6 +12,7 @@ use jiff::{Span, SpanRelativeTo};
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::bounds::{STEAL_BATCH_MAX, TAGS_BYTES_MAX};
+use meshwork_protocol::dispatch::bounds::{DEQUE_CAPACITY_MAX, STEAL_RATE_MAX};
 #[cfg(feature = "settings")]
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::fair::Rate;
@@ -19,7 +20,6 @@ use meshwork_protocol::fair::bounds::TENANT_WEIGHT_MAX;
 #[cfg(feature = "settings")]
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::queue::NODE_QUEUES_MAX;
-use meshwork_protocol::jobs::bounds::{DEQUE_CAPACITY_MAX, STEAL_RATE_MAX};
 use meshwork_protocol::membership::config::INDIRECT_PINGS_MAX;
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES_MAX;
 use meshwork_protocol::store::bounds::RETENTION_MIN;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meshwork::Client;
 use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork_protocol::jobs::polling::FAST_POLL_WINDOW;
+use meshwork_protocol::dispatch::polling::FAST_POLL_WINDOW;
 use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::{SERVER, Subject};
 use meshwork_test_support::wait::eventually;

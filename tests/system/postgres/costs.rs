@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
 use meshwork_actors::store::postgres::PostgresOptions;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::flows::mailbox::ChildKind;

@@ -13,7 +13,7 @@ use meshwork::{
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
-use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::wire::hint::{Hint, client_name};
 use meshwork_test_support::postgres::{PoolMode, Pooler};

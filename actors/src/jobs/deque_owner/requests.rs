@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::FutureExt;
+use meshwork_protocol::dispatch::deque::Input;
+use meshwork_protocol::dispatch::executor::CompletionBatch;
 use meshwork_protocol::job::handlers::HandlersDigest;
-use meshwork_protocol::jobs::deque::Input;
-use meshwork_protocol::jobs::executor::CompletionBatch;
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};

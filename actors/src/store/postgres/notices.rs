@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY;
+use meshwork_protocol::dispatch::notice::{Notice, digest_mask};
 use meshwork_protocol::id::{HandlerName, NodeId};
-use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
-use meshwork_protocol::jobs::notice::{Notice, digest_mask};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::wire::hint::Hint;
 use meshwork_protocol::wire::nudge::Nudge;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use actix_rt::time::{Instant, sleep, sleep_until, timeout};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_protocol::time::backoff::backoff;
 use tokio::time::timeout_at;

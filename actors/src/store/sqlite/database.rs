@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::jobs::claims::ClaimRotation;
 use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::{CrashRule, HandlerQueue, StoreError, StoreTime};

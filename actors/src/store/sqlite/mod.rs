@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
-use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
+use meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
 use meshwork_protocol::store::fair_queue::Account;

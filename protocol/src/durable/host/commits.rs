@@ -11,6 +11,7 @@ use super::actor::{Actor, ActorPhase, DeferredOutcome, ReadNeed, TurnView, elaps
 use super::effect::{Effect, Event};
 use super::{Host, PendingFinish};
 use crate::bounds::LEASE_EXPIRY_DELAY;
+use crate::dispatch::executor::replace_text;
 use crate::durable::bounds::MESSAGE_WAIT;
 use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::record::{StoredActor, message_of_timer};
@@ -18,7 +19,6 @@ use crate::durable::turn::{MessageFailure, TurnEffects, TurnOutcome};
 use crate::id::NodeId;
 use crate::job::encoding::TimerOrigin;
 use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit};
-use crate::jobs::executor::replace_text;
 use crate::store::actors::turns::{CloseOutcome, CloseTurn};
 use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
 use crate::store::{AttemptDetails, FinishedAttempt, NewJob, StoreResult};

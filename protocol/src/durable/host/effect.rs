@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::dispatch::host_event::HostEvent;
 use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
-use crate::jobs::host_event::HostEvent;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::flows::signals::PostSignal;

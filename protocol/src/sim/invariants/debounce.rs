@@ -120,8 +120,8 @@ mod tests {
     use JobState::{Dead, Queued, Running, Scheduled, Succeeded};
 
     use super::*;
+    use crate::dispatch::deque::fixtures::id;
     use crate::id::FencingToken;
-    use crate::jobs::deque::fixtures::id;
 
     /// Returns `true` if the jobs pass the checks. Each job is given as its state, its fencing
     /// token, and the index of the job that replaced it.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::jobs::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
+use crate::dispatch::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;

@@ -7,15 +7,15 @@ use super::{
     attempts, cancelled, charges, debounce, expired, families, jobs_bounded, limits,
     no_stale_write, one_owner, paused, prerequisites, silence, ticks, tokens_grow, unique,
 };
+use crate::dispatch::deque::fixtures::{claimed, id, node, owner, spec};
+use crate::dispatch::deque::{DequeConfig, Input, JobSource};
+use crate::dispatch::executor::{self, Serial};
+use crate::dispatch::lease::LeaseConfig;
+use crate::dispatch::polling::PollConfig;
+use crate::dispatch::steal::StealConfig;
 use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, Owner, QueueName};
 use crate::job::{Due, JobSpec, JobState, Prerequisite, RetryPolicy, Terms};
-use crate::jobs::deque::fixtures::{claimed, id, node, owner, spec};
-use crate::jobs::deque::{DequeConfig, Input, JobSource};
-use crate::jobs::executor::{self, Serial};
-use crate::jobs::lease::LeaseConfig;
-use crate::jobs::polling::PollConfig;
-use crate::jobs::steal::StealConfig;
 use crate::machine::Machine;
 use crate::member::load::Load;
 use crate::membership::SwimConfig;
@@ -221,7 +221,7 @@ fn inserted(world: &mut World, spec: JobSpec) -> Applied {
     let spec = JobSpec { handler: JobKind::Common.handler(), ..spec };
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
     let plans = jobs.dispatcher.enqueue(Instant::ZERO, 0, [spec].into_iter()).unwrap();
-    let mut pending = crate::jobs::deque::PendingInserts::default();
+    let mut pending = crate::dispatch::deque::PendingInserts::default();
     pending.push(plans, job);
     let mut batch = pending.take().remove(0);
     let insert = batch.request(owner("a"));

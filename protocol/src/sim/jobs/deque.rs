@@ -2,10 +2,10 @@
 
 use super::{Jobs, Message, NodePart, Output, Refused, SimStoreCall, Surrender};
 use super::{ToDeque, ToStealer};
+use crate::dispatch::deque::{Effect, Input, InsertAnswer, InsertBatch, JobSource};
 use crate::durable::host;
 use crate::id::JobId;
 use crate::job::JobSpec;
-use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, JobSource};
 use crate::machine::Machine;
 use crate::member::load::LoadReport;
 use crate::membership::Change;

@@ -2,9 +2,9 @@
 //! machine.
 
 use super::{Jobs, Message, NodePart, SimStoreCall, ToDeque};
+use crate::dispatch::executor::Effect;
+use crate::dispatch::{deque, executor, outcomes};
 use crate::id::{Generation, Owner};
-use crate::jobs::executor::Effect;
-use crate::jobs::{deque, executor, outcomes};
 use crate::machine::Machine;
 use crate::store::{Release, Start, Unstart};
 use crate::time::Instant;

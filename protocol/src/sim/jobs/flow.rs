@@ -17,8 +17,8 @@ use self::attempt::FlowAttempt;
 use self::script::Script;
 use super::attempt_script::AttemptAction;
 use super::messages::FlowReply;
+use crate::dispatch::executor::Serial;
 use crate::job::{AttemptEnd, ClaimedJob, RetryPolicy};
-use crate::jobs::executor::Serial;
 use crate::store::StoreResult;
 use crate::time::Instant;
 

@@ -7,9 +7,9 @@ use super::flow::{Action, Flow};
 use super::messages::ToHandler;
 use super::runner::{BlockedShard, HandlerPoll, HandlerRun, POLL_EVERY};
 use super::{Jobs, Message, NodePart, Output};
+use crate::dispatch::bounds::LONG_POLL;
+use crate::dispatch::executor::{Input, Serial};
 use crate::job::AttemptEnd;
-use crate::jobs::bounds::LONG_POLL;
-use crate::jobs::executor::{Input, Serial};
 use crate::time::Instant;
 
 impl Jobs {

@@ -1,11 +1,11 @@
 //! Simulates the `LeaseKeeper` actor by routing the effects of its state machine.
 
 use super::{Jobs, LeaseDeadline, Message, NodePart, Output, SimStoreCall, ToDeque, ToStealer};
+use crate::dispatch::deque::JobSource;
+use crate::dispatch::lease::Effect;
+use crate::dispatch::{deque, executor, steal};
 use crate::durable::host;
 use crate::id::Owner;
-use crate::jobs::deque::JobSource;
-use crate::jobs::lease::Effect;
-use crate::jobs::{deque, executor, steal};
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use crate::dispatch::audit::Audit;
+use crate::dispatch::deque::{self, InsertBatch};
+use crate::dispatch::executor::{self, FinishReceipt, Serial};
+use crate::dispatch::{lease, outcomes, steal};
 use crate::durable::host;
 use crate::id::{JobId, Owner};
 use crate::job::JobSpec;
-use crate::jobs::audit::Audit;
-use crate::jobs::deque::{self, InsertBatch};
-use crate::jobs::executor::{self, FinishReceipt, Serial};
-use crate::jobs::{lease, outcomes, steal};
 use crate::member::links::LinkObservation;
 use crate::member::load::Load;
 use crate::membership::MembershipEvent;

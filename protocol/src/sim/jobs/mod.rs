@@ -41,21 +41,21 @@ pub use self::messages::{
 pub use self::output::{Output, Refused};
 pub use self::periodic::Periodic;
 pub use self::runner::HandlerPoll;
+use crate::dispatch::deque::{
+    DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
+};
+use crate::dispatch::executor::{Executor, ExecutorConfig};
+use crate::dispatch::lease::{self, LeaseConfig, LeaseHolder};
+use crate::dispatch::outcomes::Outcomes;
+use crate::dispatch::placement::RunsAt;
+use crate::dispatch::polling::PollConfig;
+use crate::dispatch::quarantine::QuarantineChange;
+use crate::dispatch::roles::PeerProfile;
+use crate::dispatch::steal::{self, RateLimit, StealConfig, Thief};
 use crate::fair::Sharing;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::handlers::HandlerSet;
 use crate::job::{JobSpec, RetryPolicy};
-use crate::jobs::deque::{
-    DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
-};
-use crate::jobs::executor::{Executor, ExecutorConfig};
-use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
-use crate::jobs::outcomes::Outcomes;
-use crate::jobs::placement::RunsAt;
-use crate::jobs::polling::PollConfig;
-use crate::jobs::quarantine::QuarantineChange;
-use crate::jobs::roles::PeerProfile;
-use crate::jobs::steal::{self, RateLimit, StealConfig, Thief};
 use crate::machine::Machine;
 use crate::member::Member;
 use crate::member::links::Links;
@@ -92,7 +92,7 @@ pub struct JobsConfig {
     /// The maximum drift between two nodes' clocks, in microseconds per second.
     pub drift_ppm: u32,
     /// Makes the handler of [`JobKind::Rare`] a batch handler.
-    pub chunks: Option<crate::jobs::executor::ChunkRule>,
+    pub chunks: Option<crate::dispatch::executor::ChunkRule>,
 }
 
 /// The lease deadline, which is checked before each poll of a handler.
@@ -241,7 +241,7 @@ impl Jobs {
             Message::Deque(message) => self.handle_deque(now, message),
             Message::Stealer(message) => self.handle_stealer(now, message),
             Message::Executor(input) => {
-                let cancels = matches!(input, crate::jobs::executor::Input::CancelAll);
+                let cancels = matches!(input, crate::dispatch::executor::Input::CancelAll);
                 self.executor.handle(now, input);
                 if cancels {
                     self.drive_executor(now);

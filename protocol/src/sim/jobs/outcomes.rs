@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use super::{Jobs, Message, NodePart, Output, SimStoreCall};
-use crate::jobs::lease;
-use crate::jobs::outcomes::{Effect, Input};
+use crate::dispatch::lease;
+use crate::dispatch::outcomes::{Effect, Input};
 use crate::machine::Machine;
 use crate::store::Lookup;
 use crate::time::Instant;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::messages::{Message, NodePart, RequestId, SimStoreCall, StepBegan};
 use super::runner::HandlerPoll;
+use crate::dispatch::outcomes::{AwaitReply, WaiterId};
 use crate::id::{Generation, JobId, NodeId, Owner};
-use crate::jobs::outcomes::{AwaitReply, WaiterId};
 use crate::member::Member;
 use crate::member::load::Load;
 use crate::schedule;

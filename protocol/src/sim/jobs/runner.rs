@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::attempt_script::{AttemptAction, AttemptScript};
 use super::flow::Flow;
+use crate::dispatch::executor::{ChunkPosition, Serial};
 use crate::id::{Generation, JobId};
 use crate::job::ClaimedJob;
-use crate::jobs::executor::{ChunkPosition, Serial};
 use crate::time::Instant;
 
 /// The longest interval between two polls of a waiting handler.

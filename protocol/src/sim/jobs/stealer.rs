@@ -1,9 +1,9 @@
 //! Simulates the `Stealer` actor by routing the effects of its state machine.
 
 use super::{Jobs, Message, NodePart, Output, SimStoreCall, ToDeque, ToStealer};
-use crate::jobs::deque::{Input as ToDispatcher, JobSource};
-use crate::jobs::lease;
-use crate::jobs::steal::{AskError, Effect, Input, TransferError};
+use crate::dispatch::deque::{Input as ToDispatcher, JobSource};
+use crate::dispatch::lease;
+use crate::dispatch::steal::{AskError, Effect, Input, TransferError};
 use crate::machine::Machine;
 use crate::member::links::LinkObservation;
 use crate::store::{ClaimsOf, StoreError, Transfer};

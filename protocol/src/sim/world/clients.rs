@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::World;
+use crate::dispatch::deque::{self, PendingInserts};
+use crate::dispatch::notice::Notice;
+use crate::dispatch::outcomes::{AwaitReply, Input, WaiterId};
 use crate::flow::notes::rewind_point;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
-use crate::jobs::deque::{self, PendingInserts};
-use crate::jobs::notice::Notice;
-use crate::jobs::outcomes::{AwaitReply, Input, WaiterId};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{
     LedgerMessage, LedgerOp, Message, NodePart, Refused, SimStoreCall, ToActors, ToDeque,

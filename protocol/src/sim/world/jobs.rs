@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::World;
+use crate::dispatch::credit::STARTED_AHEAD_WAIT_MAX;
+use crate::dispatch::deque::ServiceChange;
+use crate::dispatch::lease;
+use crate::dispatch::notice::Notice;
+use crate::dispatch::quarantine::QuarantineChange;
 use crate::id::{Generation, JobId, NodeId, Owner, QueueName};
-use crate::jobs::credit::STARTED_AHEAD_WAIT_MAX;
-use crate::jobs::deque::ServiceChange;
-use crate::jobs::lease;
-use crate::jobs::notice::Notice;
-use crate::jobs::quarantine::QuarantineChange;
 use crate::relay::route::is_relayed;
 use crate::sim::host::{HostExit, HostIx};
 use crate::sim::jobs::{

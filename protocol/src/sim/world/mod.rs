@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::bounds::DATAGRAM_BYTES_MAX;
+use crate::dispatch::{lease, steal};
 use crate::id::{Generation, Incarnation, JobId, NodeId};
-use crate::jobs::{lease, steal};
 use crate::member::load::Load;
 use crate::member::{Member, MemberState};
 use crate::membership::members::{self, Target};

@@ -1,8 +1,8 @@
 //! Delivers the hints that travel through the store. They pass firewalls and partitions, but may be lost.
 
 use super::World;
+use crate::dispatch::outcomes;
 use crate::id::NodeId;
-use crate::jobs::outcomes;
 use crate::relay::route::as_body;
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Message, of_datagram};

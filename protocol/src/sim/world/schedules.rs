@@ -1,9 +1,9 @@
 //! Delivers the schedulers' requests to the store, and lets a test act as an operator of schedules.
 
 use super::{Swap, World};
+use crate::dispatch::deque::PendingInserts;
+use crate::dispatch::notice::Notice;
 use crate::id::JobId;
-use crate::jobs::deque::PendingInserts;
-use crate::jobs::notice::Notice;
 use crate::schedule::messages::{Input, ScheduleCall};
 use crate::schedule::{ScheduleDefinition, ScheduleRecord, record};
 use crate::sim::host::HostIx;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::World;
 use crate::bounds::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::dispatch::steal::{self, AskError};
 use crate::id::{JobId, NodeId};
-use crate::jobs::steal::{self, AskError};
 use crate::member::Member;
 use crate::member::load::Load;
 use crate::sim::host::HostIx;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::bounds::{AFFINITY_WAIT, ANNOUNCE_EVERY};
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::jobs::bounds::{AFFINITY_WAIT, ANNOUNCE_EVERY};
-use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
+use meshwork_protocol::dispatch::lease::LeaseConfig;
+use meshwork_protocol::dispatch::polling::PollConfig;
+use meshwork_protocol::dispatch::quarantine::QuarantineChange;
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::{JobState, Recorded, RetryPolicy};
-use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::jobs::lease::LeaseConfig;
-use meshwork_protocol::jobs::polling::PollConfig;
-use meshwork_protocol::jobs::quarantine::QuarantineChange;
 use meshwork_protocol::member::MemberState;
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::sim::jobs::{

@@ -1,8 +1,8 @@
 //! Tests batch handlers under limits, crashes, pauses, partitions and a flaky store.
 
+use meshwork_protocol::dispatch::executor::ChunkRule;
 use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::job::{Due, JobState};
-use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, World, for_seeds};
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::ServiceChange;
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::jobs::deque::ServiceChange;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind};
 use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World, for_seeds};
 use meshwork_protocol::time::Instant;

@@ -3,8 +3,8 @@
 
 use std::panic::catch_unwind;
 
+use meshwork_protocol::dispatch::lease::LeaseConfig;
 use meshwork_protocol::job::Terms;
-use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::sim::invariants::finished;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, Sabotage, StoreFaults, World, for_seeds};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
+use meshwork_protocol::dispatch::lease::LeaseConfig;
+use meshwork_protocol::dispatch::polling::PollConfig;
+use meshwork_protocol::dispatch::steal::StealConfig;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::RetryPolicy;
-use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::jobs::lease::LeaseConfig;
-use meshwork_protocol::jobs::polling::PollConfig;
-use meshwork_protocol::jobs::steal::StealConfig;
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::sim::invariants::settled;
 use meshwork_protocol::sim::jobs::JobsConfig;

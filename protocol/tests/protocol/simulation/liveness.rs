@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Terms;
-use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig, SimStoreCall};
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::QueueSet;

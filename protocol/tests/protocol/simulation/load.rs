@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meshwork_protocol::jobs::deque::DequeConfig;
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };

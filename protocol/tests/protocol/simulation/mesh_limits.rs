@@ -4,8 +4,8 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::job::Terms;
-use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };

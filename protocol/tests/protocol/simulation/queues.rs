@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::ServiceChange;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::job::Terms;
-use meshwork_protocol::jobs::deque::ServiceChange;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, World, for_seeds};
 use meshwork_protocol::store::QueueSet;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };

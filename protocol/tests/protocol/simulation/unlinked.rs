@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meshwork_protocol::dispatch::deque::DequeConfig;
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::member::links::UnlinkCause;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
 use meshwork_protocol::sim::{Faults, Firewall, JobPlan, World, for_seeds};

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
-use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::limits::rules::LimitScope;

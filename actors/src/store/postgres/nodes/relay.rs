@@ -5,8 +5,8 @@
 //! full socket would block the server's notification queue.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::dispatch::bounds::WATCH_TERM;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::jobs::bounds::WATCH_TERM;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::nodes::relay::{SendHints, StoredParcel, SwapParcels};
 use meshwork_protocol::wire::hint::{Hint, is_client};

@@ -6,10 +6,10 @@
 use std::fmt::{Display, Write as _};
 
 use meshwork_protocol::bounds::LEASE_TERM_DEFAULT;
+use meshwork_protocol::dispatch::bounds;
+use meshwork_protocol::dispatch::placement::PREREQUISITES_MAX;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::metadata::METADATA_BYTES_MAX;
-use meshwork_protocol::jobs::bounds;
-use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::store::flows::mailbox::{
     CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS, LISTED_MAIL_MAX,
 };

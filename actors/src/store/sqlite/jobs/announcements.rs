@@ -3,10 +3,10 @@
 //!
 //! SQLite has no notifications. Instead, a process without a lease counts its inserts in the
 //! otherwise unused `renewals` column of its row in `nodes`. Each node reads the sum of these
-//! counts once per [`ANNOUNCE_EVERY`](meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY). Unlike a
+//! counts once per [`ANNOUNCE_EVERY`](meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY). Unlike a
 //! claim, that read takes no write lock.
 
-use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::wire::nudge::Nudge;
 
 use crate::store::sqlite::columns::unsigned;

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
+use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::job::ERROR_BYTES_MAX;
-use meshwork_protocol::jobs::bounds::INSERTS_MAX;
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use meshwork_protocol::options::{OPTIONS, OptionKind};
 use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request};

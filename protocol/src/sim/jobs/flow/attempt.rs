@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::dispatch::executor::{Input, Serial};
 use crate::flow::{FlowStop, Journal};
 use crate::job::ClaimedJob;
-use crate::jobs::executor::{Input, Serial};
 use crate::output::writer::OutputWriter;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall, StepBegan};
 use crate::store::flows::runs::StoredFlow;

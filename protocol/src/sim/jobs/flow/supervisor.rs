@@ -11,9 +11,9 @@ use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::Script;
 use super::steps::handle;
+use crate::dispatch::executor::Input;
 use crate::flow::{BranchAction, EventTimesQuery, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
 use crate::job::{AttemptEnd, Disposition, RetryPolicy};
-use crate::jobs::executor::Input;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
 use crate::store::flows::runs::{Continued, ReadFlow};
 

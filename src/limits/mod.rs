@@ -1,0 +1,28 @@
+//! Concurrency limits, rate limits and the shares of tenants.
+//!
+//! | To limit | Use |
+//! |---|---|
+//! | Jobs on all nodes together, such as the calls to a partner's API | [`Limit`] |
+//! | One job type on each node | [`JobOptions`](crate::JobOptions) |
+//! | One tenant on each node, or to set its weight | [`TenantOptions`] |
+//!
+//! # Examples
+//!
+//! ```
+//! use meshwork::{Limit, Mesh, limits::TenantOptions};
+//!
+//! let node = Mesh::builder("worker-1")
+//!     .limit("partner/*", Limit::new().concurrency(2))
+//!     .tenant("acme", TenantOptions::new().weight(3));
+//! ```
+
+mod handle;
+
+pub use meshwork_actors::admin::LimitError;
+pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
+pub use meshwork_protocol::store::limits::rules::{
+    InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
+};
+
+#[doc(no_inline)]
+pub use crate::{Limit, Tenant};
