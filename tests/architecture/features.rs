@@ -25,7 +25,7 @@ fn build_without_features_has_no_dependency_of_an_integration() {
     let tree = String::from_utf8(output.stdout).unwrap();
     let has = |prefix: &str| tree.lines().any(|line| line.starts_with(prefix));
     assert!(has("actix-rt "), "{tree}");
-    let optional = "actix-web axum clap http jiff meshwork-derive opentelemetry prometheus \
+    let optional = "actix-web axum clap croner http meshwork-derive opentelemetry prometheus \
                     rusqlite rustls sentry sqlx tokio-postgres toml tower tracing-subscriber";
     assert_eq!(optional.split(' ').find(|prefix| has(prefix)), None);
 }
