@@ -212,8 +212,8 @@ async fn thief_with_the_encryption_key_is_served_only_if_it_is_a_current_member(
 #[test_macros::actix]
 async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
     let cluster = Cluster::start(0, &[]).await;
-    let in_the_clear = b"\0\0\0\x05mw\x06\0\0".to_vec();
-    let forged = [&b"\0\0\0\x47mw\x06\x9b"[..], &[7; 0x43]].concat();
+    let in_the_clear = b"\0\0\0\x05mw\x09\0\0".to_vec();
+    let forged = [&b"\0\0\0\x47mw\x09\x9b"[..], &[7; 0x43]].concat();
     for (reply, why) in [
         (Vec::new(), "timed out waiting for a response"),
         (vec![0, 1, 0, 0], "does not speak meshwork"),
