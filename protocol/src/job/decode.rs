@@ -15,6 +15,9 @@ const MISMATCHES: [(&str, &str); 5] = [
     ("unknown field", " `"),
 ];
 
+/// The beginnings of serde's messages that only name a field of the type.
+const FIELD_ERRORS: [&str; 2] = ["missing field `", "duplicate field `"];
+
 /// Decodes `json`.
 ///
 /// # Errors
@@ -41,7 +44,9 @@ fn describe(path: Option<&serde_path_to_error::Path>, type_name: &str, error: &E
     let expected = message.rsplit_once(", expected ").filter(|it| !it.1.contains("there are no"));
     let problem = match mismatch.zip(expected) {
         Some((mismatch, (_, expected))) => format!("{mismatch}, expected {expected}"),
-        None if !error.is_data() || message.starts_with("missing field `") => message.into(),
+        None if !error.is_data() || FIELD_ERRORS.iter().any(|it| message.starts_with(it)) => {
+            message.into()
+        }
         // The message of a custom `Deserialize` can be any text.
         None => format!("invalid value for {type_name}"),
     };
@@ -101,6 +106,7 @@ mod tests {
             (r#""number":"secret""#, format!("`[0].number`: {custom}")),
             (r#""host":"secret""#, format!("`[0].host`: {custom}")),
             ("", "`[0]`: missing field `pin`".into()),
+            (r#""pin":1,"pin":2"#, "`[0]`: duplicate field `pin`".into()),
             (r#""pin":secret"#, "`[0].pin`: expected value".into()),
         ] {
             let error = decode::<Vec<Card>>(&format!("[{{{fields}}}]")).unwrap_err();

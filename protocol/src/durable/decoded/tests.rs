@@ -264,7 +264,8 @@ fn observed_decoding_has_the_results_and_errors_of_plain_serde() {
     serde_json::from_str::<Vec<Shape>>(json).unwrap();
     for (at, byte) in (0..json.len()).flat_map(|at| ["", "1", "]", "\""].map(|it| (at, it))) {
         let json = [&json[..at], byte, &json[at + 1..]].concat();
-        let plain = serde_json::from_str::<Vec<Shape>>(&json).map_err(|error| error.to_string());
+        let plain =
+            crate::job::decode::decode::<Vec<Shape>>(&json).map_err(|error| error.to_string());
         let observed = Observations::default().decode::<Vec<Shape>>(&json);
         assert_eq!(format!("{observed:?}"), format!("{plain:?}"), "{json}");
     }
