@@ -19,8 +19,8 @@ use super::into_enqueue::IntoEnqueue;
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::batch::Batch;
-/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+/// # use meshwork_actors::request::batch::Batch;
+/// # use meshwork_actors::request::enqueue::{Enqueue, Job};
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Resize(u32);
 /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = (); }

@@ -48,7 +48,7 @@ use crate::runtime::traces;
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::Job;
+/// # use meshwork_actors::request::enqueue::Job;
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize, Deserialize)]
@@ -121,7 +121,7 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 ///
 /// ```
 /// # use std::time::Duration;
-/// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+/// # use meshwork_actors::request::enqueue::{Enqueue, Job};
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct SendEmail { to: String }
 /// # impl Job for SendEmail { const NAME: &'static str = "send_email"; type Output = (); }
@@ -357,7 +357,7 @@ impl<J: Job> Enqueue<J> {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # use meshwork_actors::jobs::enqueue::{Enqueue, Job};
+    /// # use meshwork_actors::request::enqueue::{Enqueue, Job};
     /// # #[derive(serde::Serialize, serde::Deserialize)]
     /// # struct Reindex { document: u64 }
     /// # impl Job for Reindex { const NAME: &'static str = "reindex"; type Output = (); }
@@ -834,7 +834,7 @@ impl Accepted {
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
+/// # use meshwork_actors::request::enqueue::{Job, Ticket};
 /// # fn example<SendEmail: Job>(ticket: Ticket<SendEmail>) {
 /// // Keep only the id, for example in your own database, and rebuild the ticket later.
 /// let id = ticket.id();

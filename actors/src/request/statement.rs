@@ -93,7 +93,7 @@ impl<T> JobsParameter<T> {
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
+/// # use meshwork_actors::request::enqueue::{Job, Ticket};
 /// # use meshwork_actors::request::statement::SqliteStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);
@@ -146,7 +146,7 @@ impl<T> SqliteStatement<T> {
 /// # Examples
 ///
 /// ```
-/// # use meshwork_actors::jobs::enqueue::{Job, Ticket};
+/// # use meshwork_actors::request::enqueue::{Job, Ticket};
 /// # use meshwork_actors::request::statement::PostgresStatement;
 /// # #[derive(serde::Serialize, serde::Deserialize)]
 /// # struct Ship(i64);

@@ -23,7 +23,7 @@ const MEMBERS_MAX: usize = 32;
 /// # Examples
 ///
 /// ```
-/// # use meshwork_protocol::trace::TraceContext;
+/// # use meshwork_protocol::job::trace::TraceContext;
 /// let traceparent = "00-5b8aa5a2d2c872e8321cf37308d69df2-051581bf3cb55c13-01";
 /// let context = TraceContext::new(traceparent, "").unwrap();
 /// assert_eq!(context.trace_id(), "5b8aa5a2d2c872e8321cf37308d69df2");

@@ -21,10 +21,10 @@ use crate::bounds::TAGS_BYTES_MAX;
 /// # Examples
 ///
 /// ```
-/// # use meshwork_protocol::tags::Tags;
+/// # use meshwork_protocol::member::tags::Tags;
 /// let tags = Tags::new([("zone", "eu-1"), ("role", "render")])?;
 /// assert_eq!(tags.get("zone"), Some("eu-1"));
-/// # Ok::<_, meshwork_protocol::tags::TagsError>(())
+/// # Ok::<_, meshwork_protocol::member::tags::TagsError>(())
 /// ```
 #[doc(alias = "labels")]
 #[derive(Clone, Default, PartialEq, Eq, Hash)]

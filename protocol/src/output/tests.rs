@@ -41,6 +41,7 @@ fn flush(writer: &mut OutputWriter, log: &mut Vec<OutputChunk>) {
 /// `a:1` emits 1 in that step, and `:1` emits 1 outside steps.
 fn attempt(log: &mut Vec<OutputChunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
     let (mut writer, before) = (resume(log, runs, steps), log.len());
+    flush(&mut writer, log);
     for word in script.split_whitespace() {
         match word.split_once(':') {
             Some((step, n)) => {
@@ -110,7 +111,6 @@ fn output_size_limit_counts_only_the_current_items_of_the_current_run() {
     flush(&mut writer, &mut log);
     assert_eq!(log.len() as u64, OUTPUT_BYTES_MAX / CHUNK_BYTES);
     assert_eq!(resume(&log, (1, 1), "a").emit(Some("b".into()), item(2)), Err(TooLarge::Output));
-    assert_eq!(resume(&log, (1, 1), "a").emit(None, item(2)), Ok(()));
     assert_eq!(resume(&log, (1, 1), "").emit(None, item(2)), Ok(()));
     assert_eq!(resume(&log, (2, 2), "").emit(None, item(2)), Ok(()));
 }

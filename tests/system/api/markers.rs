@@ -242,6 +242,12 @@ async fn plant(Shop { api, mesh, .. }: &Shop) {
         eventually(&what, async || api.ok(request).await.to_string().contains(&marker(location)))
             .await;
     };
+    // meshwork's own decoding errors never quote the value.
+    let describes_without = async |request: &str, location: &str| {
+        let what = format!("{request} shows a decoding error");
+        eventually(&what, async || api.ok(request).await.to_string().contains("invalid ")).await;
+        assert!(!api.ok(request).await.to_string().contains(&marker(location)), "{request}");
+    };
     let pay = async |job: &str, location: &str| {
         let signal = json!({ "job": job, "signal": "paid", "payload": secret(location) });
         api.expect(200, "POST /signals", &signal.to_string()).await;
@@ -261,13 +267,17 @@ async fn plant(Shop { api, mesh, .. }: &Shop) {
         if how == "signal" {
             pay(&job, how).await;
         }
+        if ["read", "signal"].contains(&how) {
+            describes_without(&format!("GET /jobs/{job}"), how).await;
+            continue;
+        }
         // A flow that snoozes or halts has no outcome.
-        let is_unfinished = ["snooze", "panic", "write", "read", "result", "signal"].contains(&how);
+        let is_unfinished = ["snooze", "panic", "write", "result"].contains(&how);
         let route = if is_unfinished { "" } else { "/outcome" };
         shows(&format!("GET /jobs/{job}{route}"), how).await;
     }
     shows("GET /singletons", "singleton").await;
-    shows("GET /overview", "unreadable").await;
+    describes_without("GET /overview", "unreadable").await;
     shows("GET /nodes", "").await;
 }
 
@@ -340,7 +350,12 @@ async fn check(store: Store) {
         [open.api.find("status=succeeded").await, open.api.find("status=dead").await].concat();
     let shown = read_all(&open.api, &jobs, &finished).await.concat();
     for location in LOCATIONS.into_iter().chain(FAULTS) {
-        assert!(shown.contains(&marker(location)), "the marker `{location}` was not planted");
+        // The result that cannot be read back is never stored.
+        assert_eq!(
+            shown.contains(&marker(location)),
+            location != "read",
+            "the marker `{location}`"
+        );
     }
     assert!(matches(&open.api).await.contains(&format!("error={MARK}")));
 

@@ -74,7 +74,7 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.screenshot("demo-flow").await;
     tab.go("flow?series=tenant:default&span=60").await;
     tab.reload().await;
-    tab.until("$('#series').value == 'tenant:default' && $('#span').value == '60'").await;
+    tab.until("$('#series')?.value == 'tenant:default' && $('#span').value == '60'").await;
     tab.value("$('#series').focus()").await;
     tab.value("$('#series').value = 'all', $('#series').dispatchEvent(new Event('change'))").await;
     tab.until("location.hash == '#flow?series=all&span=60' && focused('#series')").await;
@@ -165,7 +165,7 @@ async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
     tab.confirm("Retry <script>").await;
     tab.view("mesh").await;
     tab.until("total('failed') == 2").await;
-    tab.until("$('#key').value == 'ada' && text('#owner').startsWith('Owner: ')").await;
+    tab.until("$('#key')?.value == 'ada' && text('#owner').startsWith('Owner: ')").await;
     tab.go("jobs?status=dead").await;
     tab.press("#all-retry").await;
     tab.confirm_bulk("Retry 1 job?", "1 job retried.").await;
