@@ -48,7 +48,7 @@ fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
                 assert!(
                     get("/api/v1/dashboard/events").expect("a stream") > 5_000,
                     "it was refused"
-                )
+                );
             });
         }
         while get("/metrics").is_ok() {

@@ -3,6 +3,8 @@
 
 use std::cmp::Ordering;
 
+use indexmap::{IndexMap, IndexSet};
+
 /// Sorts a slice through a list of its indexes. Where sorting dominates the run time, prefer the
 /// standard methods, which can inline the comparison.
 pub trait OrderBy<T> {
@@ -33,6 +35,42 @@ impl<T> OrderBy<T> for [T] {
     }
 }
 
+/// Sorts a hash map or set by its keys. Together they need a fraction of the code of a B-tree.
+pub trait IntoSorted {
+    /// Returns the collection with its keys in ascending order.
+    #[must_use]
+    fn into_sorted(self) -> Self;
+}
+
+impl<K: Ord, V> IntoSorted for IndexMap<K, V> {
+    fn into_sorted(mut self) -> Self {
+        let key = |at| self.get_index(at).map(|(key, _)| key);
+        let sources = sorted_indexes(self.len(), &mut |a, b| key(a).cmp(&key(b)));
+        permute(sources, &mut |a, b| self.swap_indices(a, b));
+        self
+    }
+}
+
+impl<K: Ord> IntoSorted for IndexSet<K> {
+    fn into_sorted(mut self) -> Self {
+        let sources = sorted_indexes(self.len(), &mut |a, b| self[a].cmp(&self[b]));
+        permute(sources, &mut |a, b| self.swap_indices(a, b));
+        self
+    }
+}
+
+/// Fills a `BTreeMap` or `BTreeSet` without the copy of the standard sort that `collect` compiles.
+pub trait CollectOrdered: Iterator + Sized {
+    /// Inserts the items one by one.
+    fn collect_ordered<C: Default + Extend<Self::Item>>(self) -> C {
+        let mut all = C::default();
+        all.extend(self);
+        all
+    }
+}
+
+impl<I: Iterator> CollectOrdered for I {}
+
 fn sorted_indexes(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut indexes = Vec::from_iter(0..len);
     indexes.sort_by(|a, b| compare(*a, *b));
@@ -56,6 +94,8 @@ fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -69,6 +109,15 @@ mod tests {
             items.order_by_key(|it| it % 8);
             assert_eq!(items, expected);
             assert_eq!(cached, expected);
+        }
+
+        #[test]
+        fn sorted_hash_map_matches_a_b_tree(items: Vec<(u8, u8)>) {
+            let tree: BTreeMap<_, _> = items.iter().copied().collect_ordered();
+            let set = IndexSet::<_>::from_iter(items.iter().map(|it| it.0)).into_sorted();
+            let map = IndexMap::<_, _>::from_iter(items).into_sorted();
+            assert!(map.iter().eq(&tree) && set.iter().eq(tree.keys()));
+            assert!(tree.iter().all(|(key, value)| map[key] == *value && set.contains(key)));
         }
     }
 }

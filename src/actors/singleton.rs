@@ -1,10 +1,10 @@
 //! Registers singletons with a `MeshBuilder`, and calls them through a `Mesh`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
+use indexmap::IndexMap;
 use meshwork_actors::jobs::runner::Extensions;
 use meshwork_actors::singletons::instance::{Forward, instance};
 use meshwork_actors::singletons::messages::CallSingleton;
@@ -42,7 +42,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Singleton<A: Actor> {
     name: String,
     create: Box<dyn Fn(SingletonContext) -> A + Send>,
-    messages: BTreeMap<&'static str, Forward<A>>,
+    messages: IndexMap<&'static str, Forward<A>>,
     revision: u32,
     problem: Option<String>,
 }
@@ -52,7 +52,7 @@ impl<A: Actor<Context = Context<A>>> Singleton<A> {
     pub fn new(name: &str, create: impl Fn(SingletonContext) -> A + Send + 'static) -> Self {
         let problem = HandlerName::new(name).err().map(|error| error.to_string());
         let (name, create) = (name.into(), Box::new(create));
-        Self { name, create, messages: BTreeMap::new(), revision: 0, problem }
+        Self { name, create, messages: IndexMap::new(), revision: 0, problem }
     }
 
     /// Lets any node send `M` with [`Mesh::call_singleton`].

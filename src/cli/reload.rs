@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use meshwork_protocol::sort::CollectOrdered;
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
@@ -88,7 +89,8 @@ impl Reloader {
         let changed = now.iter().chain(before).filter(|it| before.contains(it) != now.contains(it));
         let changed = changed.map(|(key, _)| key.clone());
         let changed = changed.filter(|key| !key.starts_with("schedule."));
-        let need_restart = changed.filter(|key| !RELOADED.contains(&key.as_str())).collect();
+        let need_restart =
+            changed.filter(|key| !RELOADED.contains(&key.as_str())).collect_ordered();
         Ok(Reloaded { keys, need_restart })
     }
 }

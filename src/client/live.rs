@@ -17,6 +17,7 @@ use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::LivePayload;
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::time::Instant;
@@ -137,7 +138,7 @@ impl ClientPeers {
             .into_iter()
             .filter(|it| !it.reaped)
             .map(|it| (it.owner.node, it.owner.generation))
-            .collect())
+            .collect_ordered())
     }
 }
 

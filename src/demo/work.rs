@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use meshwork_protocol::sort::CollectOrdered;
+
 use super::plots::REPORT_START;
 use crate::cli::args::{DemoArgs, JOBS_DEFAULT, JOBS_MAX, TENANTS_JOBS_DEFAULT};
 use crate::demo::files::{self, FoundFiles};
@@ -82,7 +84,7 @@ impl DemoWorkload {
             args.db.as_ref().and_then(|db| db.file()),
         ];
         let named: Vec<_> = named.into_iter().flatten().flat_map(std::path::absolute).collect();
-        if named.iter().collect::<BTreeSet<_>>().len() < named.len() {
+        if named.iter().collect_ordered::<BTreeSet<_>>().len() < named.len() {
             return Err("--out, --report and --db must name different files".into());
         }
         let out = args.out.as_deref().map(|path| create("--out", path, ROW_START)).transpose()?;

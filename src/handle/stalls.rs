@@ -12,6 +12,7 @@ use meshwork_protocol::durable::stall::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::encoding::Unreadable;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{Lookup, ReadJob, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot};
@@ -99,10 +100,14 @@ async fn read_stalls(
     store: &StoreHandle,
     calls: Vec<JobId>,
 ) -> StoreResult<BTreeMap<JobId, ActorStall>> {
-    let waits = BTreeMap::from_iter(store.call(ReadWaits { jobs: calls.clone() }).await?);
+    let waits = store
+        .call(ReadWaits { jobs: calls.clone() })
+        .await?
+        .into_iter()
+        .collect_ordered::<BTreeMap<_, _>>();
     let next =
         |call: &JobId| stall::next_message(*call, waits.get(call).map_or(&[], Vec::as_slice));
-    let jobs = Vec::from_iter(calls.iter().filter_map(next).collect::<BTreeSet<_>>());
+    let jobs = Vec::from_iter(calls.iter().filter_map(next).collect_ordered::<BTreeSet<_>>());
     let mut stalls = BTreeMap::new();
     for row in store.call(Lookup { jobs: jobs.clone() }).await? {
         if row.last_error.as_deref().is_some_and(Unreadable::matches)
@@ -114,5 +119,8 @@ async fn read_stalls(
     for (job, waits) in store.call(ReadWaits { jobs }).await? {
         stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
     }
-    Ok(calls.iter().filter_map(|call| Some((*call, stalls.get(&next(call)?)?.clone()))).collect())
+    Ok(calls
+        .iter()
+        .filter_map(|call| Some((*call, stalls.get(&next(call)?)?.clone())))
+        .collect_ordered())
 }

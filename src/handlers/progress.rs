@@ -1,10 +1,10 @@
 //! Buffers the progress reports of running handlers until the node writes them to the store.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use indexmap::{IndexMap, IndexSet};
 use meshwork_actors::live::handle::Live;
 use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_protocol::job::Claim;
@@ -29,13 +29,13 @@ pub(crate) struct ProgressBoard {
 
 #[derive(Default)]
 struct ProgressReports {
-    unwritten: BTreeMap<Claim, Progress>,
-    in_flight: BTreeSet<Claim>,
+    unwritten: IndexMap<Claim, Progress>,
+    in_flight: IndexSet<Claim>,
     /// The number of progress reports that each attempt has tried to announce since the last write.
-    announced: BTreeMap<Claim, usize>,
+    announced: IndexMap<Claim, usize>,
     /// The attempts whose latest report exceeded the announcement limit. That report is announced
     /// with the next write, or when the attempt finishes.
-    withheld: BTreeMap<Claim, Live>,
+    withheld: IndexMap<Claim, Live>,
 }
 
 impl ProgressBoard {
@@ -61,7 +61,7 @@ impl ProgressBoard {
     /// held it back.
     pub(crate) fn announce_last(&self, claim: Claim) {
         let mut reports = self.reports();
-        if let Some(live) = reports.withheld.remove(&claim)
+        if let Some(live) = reports.withheld.swap_remove(&claim)
             && let Some(progress) = reports.unwritten.get(&claim)
         {
             JobAnnouncement::Progress(&progress.to_string()).announce(&live, claim.job);

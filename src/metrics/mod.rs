@@ -41,6 +41,7 @@ use meshwork_actors::runtime::metrics::MetricsSnapshot;
 use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
 use meshwork_protocol::activity::{ByName, Flow, OTHER, Runs};
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::sort::CollectOrdered;
 pub use prometheus_client;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -134,7 +135,7 @@ fn usage<'a>(
     value: fn(u64) -> MetricValue<'a>,
 ) -> Vec<Series<'a>> {
     let mut totals: BTreeMap<_, _> =
-        sample.activity.jobs.tenants.iter().map(|(name, _)| (name, 0)).collect();
+        sample.activity.jobs.tenants.iter().map(|(name, _)| (name, 0)).collect_ordered();
     for row in &sample.counters.tenants {
         let label = row.tenant.as_ref().map(Tenant::as_str).filter(|it| totals.contains_key(it));
         *totals.entry(label.unwrap_or(OTHER)).or_default() += total(row);

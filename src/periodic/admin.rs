@@ -14,7 +14,7 @@ use meshwork_protocol::schedule::record::{TickOutcome, edit};
 use meshwork_protocol::schedule::{
     ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,
 };
-use meshwork_protocol::sort::OrderBy;
+use meshwork_protocol::sort::{CollectOrdered, OrderBy};
 use meshwork_protocol::store::{
     Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, StoreError, StoreResult, Swapped,
 };
@@ -260,11 +260,11 @@ impl ScheduleAdmin<'_> {
             .await?
             .iter()
             .filter_map(|it| it.id)
-            .collect())
+            .collect_ordered())
     }
 
     async fn live_nodes(self) -> StoreResult<BTreeSet<NodeId>> {
-        Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect())
+        Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect_ordered())
     }
 
     /// Returns all schedule rows, the schedules called `name`, and the store's current time. There

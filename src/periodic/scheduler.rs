@@ -13,6 +13,7 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::schedule::Scheduler;
 use meshwork_protocol::schedule::messages::{Effect, Input, ScheduleCall, Warning};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{Leases, StoreError};
 use meshwork_protocol::time;
 use tokio::sync::{mpsc, oneshot};
@@ -52,8 +53,10 @@ impl SchedulerHandle {
         let declared = declarations.iter().map(|it| it.definition.clone()).collect();
         let functions =
             declarations.into_iter().filter_map(|it| Some((it.definition.key(), it.make?)));
-        let program =
-            NodeProgram { functions: functions.collect(), registered: node.registered.clone() };
+        let program = NodeProgram {
+            functions: functions.collect_ordered(),
+            registered: node.registered.clone(),
+        };
         let scheduler = Scheduler::new(node.me.clone(), program, declared, fastrand::u64(..));
         spawn(async move {
             tokio::select! {
@@ -88,7 +91,7 @@ async fn run(
             let definitions = settings.into_iter().map(|it| it.definition).collect();
             scheduler.handle(now(), Input::Reload(definitions));
         }
-        let present = members.load().present().map(|member| member.id.clone()).collect();
+        let present = members.load().present().map(|member| member.id.clone()).collect_ordered();
         scheduler.handle(now(), Input::Members(present, ring.load_full()));
         scheduler.handle(now(), Input::Sweep);
         while let Some(effect) = scheduler.poll_effect() {

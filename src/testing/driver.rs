@@ -13,6 +13,7 @@ use meshwork_protocol::durable::Host;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::{
@@ -181,8 +182,13 @@ impl TestDriver {
         while let Some(record) = self.ask(ReadJob { job: called }).await {
             let JobSummary { handler, state, due_in, .. } = record.summary;
             let backoff = if self.is_message(&handler) {
-                let jobs: ExcludedHandlers =
-                    self.runners.set.names().filter(|it| !self.is_message(it)).cloned().collect();
+                let jobs: ExcludedHandlers = self
+                    .runners
+                    .set
+                    .names()
+                    .filter(|it| !self.is_message(it))
+                    .cloned()
+                    .collect_ordered();
                 while self.run_next(&jobs, ends).await {}
                 self.backoff_before(called).await
             } else if !state.is_final() && self.run_next(callers, ends).await {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meshwork_protocol::activity::{ByName, Flow, Histogram};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::sort::CollectOrdered;
 use serde::Serialize;
 
 use crate::monitoring::sample::Sample;
@@ -101,7 +102,7 @@ impl RecentSeries {
     /// the rates do not depend on when the node was sampled.
     pub(super) fn record(&mut self, at_ms: u64, readings: &Readings) {
         let known = self.series.keys().map(|name| (name.clone(), PointSum::default()));
-        let mut sums: BTreeMap<String, PointSum> = known.collect();
+        let mut sums: BTreeMap<String, PointSum> = known.collect_ordered();
         for (node, reading) in readings {
             let Reading { sample, depths } = &**reading;
             let earlier = earlier(&self.last, sample);
@@ -136,7 +137,7 @@ impl RecentSeries {
     }
 
     pub(super) fn newest(&self) -> BTreeMap<&str, Option<&SeriesPoint>> {
-        self.series.iter().map(|(name, points)| (name.as_str(), points.back())).collect()
+        self.series.iter().map(|(name, points)| (name.as_str(), points.back())).collect_ordered()
     }
 }
 

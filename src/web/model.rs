@@ -7,6 +7,7 @@ use meshwork_protocol::activity::{Activity, Flow};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::sort::CollectOrdered;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -138,7 +139,7 @@ fn drawn(ring: &HashRing) -> Value {
 pub(super) fn merge_patch(before: &Value, now: &Value) -> Value {
     let (Value::Object(before), Value::Object(now)) = (before, now) else { return now.clone() };
     let removed = before.keys().filter(|key| !now.contains_key(*key));
-    let mut patch: Map<_, _> = removed.map(|key| (key.clone(), Value::Null)).collect();
+    let mut patch: Map<_, _> = removed.map(|key| (key.clone(), Value::Null)).collect_ordered();
     for (key, value) in now {
         let was = before.get(key).unwrap_or(&Value::Null);
         if was != value {

@@ -29,6 +29,7 @@ use meshwork_protocol::dispatch::steal::{RateLimit, Thief};
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::sort::CollectOrdered;
 use tokio::sync::watch;
 
 use crate::setup::placement::Arbiters;
@@ -239,7 +240,7 @@ impl JobWiring {
         let (control, work) = (&arbiters.control, &arbiters.work);
         let rules =
             setup.handlers.iter().filter_map(|(name, it)| Some((name.clone(), it.chunk_rule()?)));
-        let dispatcher = machines.dispatcher.with_chunks(rules.collect());
+        let dispatcher = machines.dispatcher.with_chunks(rules.collect_ordered());
         running.push(unstarted.deque.start(work, deaths, {
             let setup = deque_owner::Setup {
                 identity: w.reads("DequeOwner", &shared.identity),

@@ -7,6 +7,7 @@ use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients, TEST_LEASE};
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, NodeId};
+use meshwork_protocol::sort::CollectOrdered;
 
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
@@ -35,7 +36,7 @@ pub(super) fn connect(
         let owner = identity.owner();
         let find_peers: FindPeers = Box::new(move || {
             let mut peers: BTreeMap<NodeId, Generation> =
-                table.load().present().map(|it| (it.id.clone(), it.generation)).collect();
+                table.load().present().map(|it| (it.id.clone(), it.generation)).collect_ordered();
             for (node, unlinked) in identity.links().unlinked() {
                 let known = peers.entry(node.clone()).or_insert(unlinked.generation);
                 *known = unlinked.generation.max(*known);

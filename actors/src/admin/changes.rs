@@ -9,6 +9,7 @@ use std::time::Duration;
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::inspect::waits::WaitReason;
@@ -82,7 +83,7 @@ impl Admin<'_> {
     /// Notifies the nodes that run cancelled jobs. A node that misses the notification finds out at
     /// its next lease renewal.
     async fn hint_cancelled(self, running: &[(JobId, NodeId)]) {
-        let nodes: BTreeSet<NodeId> = running.iter().map(|it| it.1.clone()).collect();
+        let nodes: BTreeSet<NodeId> = running.iter().map(|it| it.1.clone()).collect_ordered();
         let hints: Vec<_> = nodes.into_iter().map(|it| (Some(it), Hint::Cancelled)).collect();
         if !hints.is_empty() {
             drop(self.store.call(SendHints { from: origin(), hints }).await);
@@ -91,8 +92,12 @@ impl Admin<'_> {
 
     /// Requeues dead and cancelled jobs, and resumes halted flows.
     async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
-        let mut changed =
-            BTreeSet::from_iter(self.store.call(RetryJobs { jobs: jobs.clone() }).await?);
+        let mut changed = self
+            .store
+            .call(RetryJobs { jobs: jobs.clone() })
+            .await?
+            .into_iter()
+            .collect_ordered::<BTreeSet<_>>();
         let left: Vec<JobId> = jobs.iter().filter(|job| !changed.contains(job)).copied().collect();
         let mut halted = Vec::new();
         for (id, job) in self.resolve(&left).await? {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{
     During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
@@ -162,7 +163,7 @@ impl<'a> Admin<'a> {
 /// Appends the hits of a scan to a page. A job that has moved since an earlier scan can be found
 /// again, in which case only its newer hit is kept.
 fn extend_page(page: &mut Vec<(IndexPosition, Hit)>, hits: Vec<(IndexPosition, Hit)>) {
-    let found: BTreeSet<_> = hits.iter().map(|(_, hit)| hit.summary.id).collect();
+    let found: BTreeSet<_> = hits.iter().map(|(_, hit)| hit.summary.id).collect_ordered();
     page.retain(|(_, hit)| !found.contains(&hit.summary.id));
     page.extend(hits);
 }

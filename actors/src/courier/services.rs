@@ -1,8 +1,7 @@
 //! The services that `Courier` delivers to.
 
-use std::collections::BTreeMap;
-
 use actix::Recipient;
+use indexmap::IndexMap;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::wire::parcel::ParcelService;
 
@@ -13,7 +12,7 @@ use crate::transport::messages::{LinkLost, Parcels, Unsent};
 pub type ServiceRecipients = (Recipient<Parcels>, Recipient<LinkLost>, Option<Recipient<Unsent>>);
 
 /// The recipients of each service of this node.
-pub struct Services(pub BTreeMap<ParcelService, ServiceRecipients>);
+pub struct Services(pub IndexMap<ParcelService, ServiceRecipients>);
 
 impl Services {
     pub(super) fn report_loss(&self, peer: &NodeId) {

@@ -1,11 +1,11 @@
 //! Runs the handlers of a [`Turn`], each as an attempt with its hooks, middleware, timeout and span.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use indexmap::IndexMap;
 use meshwork_protocol::dispatch::executor::ChunkPosition;
 use meshwork_protocol::durable::bounds::FOLLOWER_TIME_MAX;
 use meshwork_protocol::durable::{
@@ -31,7 +31,7 @@ tokio::task_local! {
 }
 
 /// The codec of each durable actor type of a node, by type name.
-pub type Codecs = BTreeMap<Arc<str>, Arc<dyn Codec>>;
+pub type Codecs = IndexMap<Arc<str>, Arc<dyn Codec>>;
 
 /// The codecs, handlers and settings needed to run turns.
 #[derive(Clone)]

@@ -1,12 +1,13 @@
 //! The type-erased interface through which the executor looks up and runs job handlers.
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use indexmap::IndexMap;
 use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
@@ -17,7 +18,7 @@ use crate::runtime::clock::unix_ms;
 
 /// Values that handlers share, one of each type.
 #[derive(Clone, Default)]
-pub struct Extensions(Arc<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+pub struct Extensions(Arc<IndexMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Extensions {
     /// Creates the extensions from `values`.
@@ -28,7 +29,7 @@ impl Extensions {
     /// Returns a copy that also contains `value`.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(&self, value: T) -> Self {
-        let mut values = BTreeMap::clone(&self.0);
+        let mut values = IndexMap::clone(&self.0);
         values.insert(TypeId::of::<T>(), Arc::new(value));
         Self(Arc::new(values))
     }
@@ -102,4 +103,4 @@ pub trait HandlerRunner: Send + Sync {
 }
 
 /// The handlers of a node, by name.
-pub type Handlers = BTreeMap<HandlerName, Arc<dyn HandlerRunner>>;
+pub type Handlers = IndexMap<HandlerName, Arc<dyn HandlerRunner>>;

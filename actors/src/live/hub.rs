@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
+use indexmap::IndexMap;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::bounds::BACKLOG_BYTES;
 use meshwork_protocol::live::budget::UnreadBudget;
@@ -18,6 +19,7 @@ use meshwork_protocol::live::frame::{HubFrame, LivePayload};
 use meshwork_protocol::live::hub::Input;
 use meshwork_protocol::live::reliable::ReliableHub;
 use meshwork_protocol::live::subject::Subject;
+use meshwork_protocol::sort::{CollectOrdered, IntoSorted};
 use meshwork_protocol::store::inspect::actors::{ReadActors, ReadVersions};
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::{Leases, StoreError};
@@ -145,7 +147,7 @@ impl LiveHub {
                 leases.call(Leases).await.map_err(log).ok()?.into_iter().map(|it| it.owner);
             let others = owners.filter(|it| it.node != name && it.node.as_str() != TEST_LEASE);
             Some(PeerListing {
-                nodes: others.map(|it| (it.node, it.generation)).collect(),
+                nodes: others.map(|it| (it.node, it.generation)).collect_ordered(),
                 subscribers,
             })
         }
@@ -245,7 +247,7 @@ impl Actor for LiveHub {
 
 impl StreamHandler<CommandBatch> for LiveHub {
     fn handle(&mut self, CommandBatch(commands): CommandBatch, ctx: &mut Self::Context) {
-        let mut messages = BTreeMap::<Subject, Vec<LivePayload>>::new();
+        let mut messages = IndexMap::<Subject, Vec<LivePayload>>::new();
         let mut is_closing = false;
         for command in commands {
             match command {
@@ -272,7 +274,8 @@ impl StreamHandler<CommandBatch> for LiveHub {
                 }
             }
         }
-        let published = messages.into_iter().map(|(subject, it)| Input::Publish(subject, it));
+        let published =
+            messages.into_sorted().into_iter().map(|(subject, it)| Input::Publish(subject, it));
         self.inputs(published.chain(is_closing.then_some(Input::Close)), ctx);
         if is_closing {
             self.feeds.values().for_each(|(feed, _)| feed.close());

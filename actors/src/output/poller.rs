@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use actix_rt::time::sleep_until;
+use indexmap::IndexMap;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::output::polls::{POLLED_JOBS_MAX, PollSchedule};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::output::{
     ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds,
 };
@@ -52,7 +54,7 @@ impl OutputPoller {
         let (sender, commands) = mpsc::unbounded_channel();
         let task = PollerTask {
             store: store.clone(),
-            jobs: BTreeMap::new(),
+            jobs: IndexMap::new(),
             schedule: PollSchedule::default(),
             started: actix_rt::time::Instant::now(),
         };
@@ -97,7 +99,7 @@ impl OutputPoller {
 
 struct PollerTask {
     store: StoreHandle,
-    jobs: BTreeMap<JobId, watch::Sender<Arc<PolledJob>>>,
+    jobs: IndexMap<JobId, watch::Sender<Arc<PolledJob>>>,
     schedule: PollSchedule,
     started: actix_rt::time::Instant,
 }
@@ -167,7 +169,11 @@ impl PollerTask {
         let mut jobs = self.schedule.take_polls(now);
         for check in checks {
             if let Some(found) = unless_fatal(self.store.call(check.clone()).await)? {
-                let changed = BTreeSet::from_iter(self.schedule.checked(&check.jobs, &found));
+                let changed = self
+                    .schedule
+                    .checked(&check.jobs, &found)
+                    .into_iter()
+                    .collect_ordered::<BTreeSet<_>>();
                 for job in check.jobs.iter().filter(|job| !changed.contains(*job)) {
                     self.repeat_result(*job);
                 }

@@ -7,7 +7,7 @@
 //! Calls wait in an inbox, because actix's mailbox does not show which messages were never handled.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{self, Poll, Waker};
@@ -16,6 +16,7 @@ use actix::dev::{ContextFut, Envelope, EnvelopeProxy};
 use actix::{Actor, ActorContext, ActorFuture, AsyncContext, Context};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, pending, ready};
+use indexmap::IndexMap;
 use meshwork_protocol::durable::singleton::wire::{Reply, Request};
 use tokio::sync::oneshot;
 
@@ -68,7 +69,7 @@ pub trait Instance {
 /// Wraps an actor. `messages` has a decoder for each message name that the actor accepts.
 pub fn instance<A: Actor<Context = Context<A>>>(
     actor: A,
-    messages: BTreeMap<&'static str, Forward<A>>,
+    messages: IndexMap<&'static str, Forward<A>>,
 ) -> Box<dyn Instance> {
     let (mut ctx, inbox) = (Context::<A>::new(), CallInbox::<A>::default());
     ctx.spawn(InboxReader(inbox.clone()));
@@ -79,7 +80,7 @@ struct TypedInstance<A: Actor<Context = Context<A>>> {
     /// Taken only by the destructor.
     future: Option<ContextFut<A, Context<A>>>,
     inbox: CallInbox<A>,
-    messages: BTreeMap<&'static str, Forward<A>>,
+    messages: IndexMap<&'static str, Forward<A>>,
 }
 
 impl<A: Actor<Context = Context<A>>> Instance for TypedInstance<A> {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use crate::id::Generation;
 use crate::job::Claim;
+use crate::sort::CollectOrdered;
 use crate::store::{Holdings, RunningClaim};
 use crate::time::Instant;
 
@@ -37,7 +38,8 @@ impl Audit {
     /// Begins the audit of a listing that was requested at `sent_at`.
     pub fn new(generation: Generation, sent_at: Instant, holdings: Holdings) -> Self {
         let Holdings { unstarted: forgotten, running: stranded } = holdings;
-        let listed = forgotten.iter().copied().chain(stranded.iter().map(|it| it.claim)).collect();
+        let listed =
+            forgotten.iter().copied().chain(stranded.iter().map(|it| it.claim)).collect_ordered();
         let (disowned, starting_since) = (Vec::new(), None);
         Self { generation, sent_at, listed, forgotten, stranded, disowned, starting_since }
     }

@@ -44,6 +44,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use self::chunks::Chunks;
 pub use self::chunks::{ChunkPosition, ChunkRule};
 pub use self::effect::{Effect, FinishOutcome, Input};
@@ -64,6 +66,7 @@ use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
 use crate::routing::peers::Peers;
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::fair_queue::sole_tenant;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
@@ -81,7 +84,7 @@ pub struct ExecutorConfig {
     /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
     /// The retry policy of each handler that can run on this node.
-    pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    pub policies: IndexMap<HandlerName, RetryPolicy>,
 }
 
 #[derive(Debug)]
@@ -310,7 +313,8 @@ impl Executor {
     /// Updates an audit: confirms the claims that this executor holds, and records the running
     /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
-        let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
+        let held: BTreeSet<Claim> =
+            self.jobs.values().map(|held| held.job.claim()).collect_ordered();
         audit.confirm(&held, None);
         let runs =
             |held: &&TrackedJob| matches!(held.phase, JobPhase::Running { is_disowned: false, .. });
@@ -913,7 +917,7 @@ impl Executor {
     fn unblocked(&mut self, now: Instant, shard: usize) {
         self.shards.unblock(shard);
         self.report_blocked_kinds();
-        for (serial, held) in self.jobs.iter_mut() {
+        for (serial, held) in &mut self.jobs {
             if let JobPhase::Running { shard: of, has_slot, .. } = &mut held.phase
                 && held.chunk.is_none_or(|chunk| self.chunks.bearer(chunk) == Some(*serial))
                 && *of == shard
@@ -1070,7 +1074,7 @@ impl Executor {
     /// Cancels the handlers of these claims. The jobs themselves are not cancelled, because other
     /// nodes may own them now.
     fn disown(&mut self, claims: &[Claim]) {
-        for (&serial, held) in self.jobs.iter_mut() {
+        for (&serial, held) in &mut self.jobs {
             if let JobPhase::Running { is_disowned: is_disowned @ false, .. } = &mut held.phase
                 && claims.contains(&held.job.claim())
             {
@@ -1179,7 +1183,7 @@ impl Executor {
         if !self.contention.is_shared(now) {
             return vec![jobs];
         }
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut groups = IndexMap::<_, Vec<_>>::new();
         for serial in jobs {
             let Some(held) = self.jobs.get(&serial) else { continue };
             let tenant = &held.job.spec.tenant;
@@ -1192,7 +1196,7 @@ impl Executor {
             };
             groups.entry(group).or_default().push((serial, tenant, units));
         }
-        groups.into_values().flat_map(parts::split).collect()
+        groups.into_sorted().into_values().flat_map(parts::split).collect()
     }
 
     fn flush(&mut self, now: Instant) {
@@ -1207,12 +1211,12 @@ impl Executor {
                 *since = now.min(*since);
             }
         }
-        let mut by_generation = BTreeMap::<Generation, Vec<Serial>>::new();
+        let mut by_generation = IndexMap::<Generation, Vec<Serial>>::new();
         for serial in starts {
             let Some(held) = self.jobs.get(&serial) else { continue };
             by_generation.entry(held.generation).or_default().push(serial);
         }
-        for (generation, starts) in by_generation {
+        for (generation, starts) in by_generation.into_sorted() {
             for serials in self.parts(now, starts) {
                 let claims = serials.iter().map(|serial| self.jobs[serial].job.claim()).collect();
                 self.effects.push_back(Effect::Start { serials, generation, claims });

@@ -1,7 +1,8 @@
 //! Decides which dead jobs and halted flows are logged one by one, and which in a summary.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
@@ -15,7 +16,7 @@ pub const SUMMARY_PERIOD: Duration = Duration::from_secs(10);
 pub const LOGGED_PER_PERIOD: u64 = 10;
 
 /// A failure after which a job does not run again until an operator acts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FailureKind {
     /// The job is dead.
     Dead,
@@ -49,7 +50,7 @@ pub struct JobFailure {
 
 /// Counts the failures of the current period. It holds at most two entries per handler.
 #[derive(Debug, Default)]
-pub struct FloodFilter(BTreeMap<(FailureKind, HandlerName), (u64, JobFailure)>);
+pub struct FloodFilter(IndexMap<(FailureKind, HandlerName), (u64, JobFailure)>);
 
 impl FloodFilter {
     /// Counts `failure`. Returns `true` if it is to be logged now, and `false` if the period's

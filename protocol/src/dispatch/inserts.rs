@@ -13,7 +13,7 @@
 //! Source: Choudhury, Hahne, *Dynamic queue length thresholds for shared-memory packet switches*
 //! (IEEE/ACM Transactions on Networking, 1998).
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use super::bounds::{INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 use crate::id::Tenant;
@@ -32,7 +32,7 @@ pub(super) struct Inserts {
     total: usize,
     /// The total size of the jobs' arguments.
     bytes: usize,
-    by_tenant: BTreeMap<Tenant, usize>,
+    by_tenant: IndexMap<Tenant, usize>,
 }
 
 impl Inserts {
@@ -74,7 +74,7 @@ impl Inserts {
         self.bytes -= bytes;
         *count -= 1;
         if *count == 0 {
-            self.by_tenant.remove(tenant);
+            self.by_tenant.swap_remove(tenant);
         }
     }
 }

@@ -8,10 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use indexmap::{IndexMap, IndexSet};
+
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::routing::peers::Peers;
+use crate::sort::IntoSorted;
 use crate::store::HandlerQueue;
 use crate::time::Instant;
 
@@ -24,9 +27,9 @@ pub struct MemberHandlers {
     me: NodeId,
     here: HandlerSet,
     others: BTreeMap<NodeId, HandlersDigest>,
-    sets: BTreeMap<HandlersDigest, HandlerSet>,
+    sets: IndexMap<HandlersDigest, HandlerSet>,
     /// When to read each unknown set, or `None` while its read is in flight.
-    reads: BTreeMap<HandlersDigest, Option<Instant>>,
+    reads: IndexMap<HandlersDigest, Option<Instant>>,
 }
 
 impl MemberHandlers {
@@ -34,19 +37,20 @@ impl MemberHandlers {
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
         let sets = sets.into_iter().map(|set| (set.digest(), set)).collect();
-        Self { me, here, others: BTreeMap::new(), sets, reads: BTreeMap::new() }
+        Self { me, here, others: BTreeMap::new(), sets, reads: IndexMap::new() }
     }
 
     /// Replaces the present peers and their handler digests, and drops unused sets. Returns `true`
     /// if anything changed.
     pub fn set_others(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) -> bool {
         let changed = self.others != others;
-        let present: BTreeSet<HandlersDigest> = others.values().copied().collect();
+        let present: IndexSet<HandlersDigest> = others.values().copied().collect();
+        let present = present.into_sorted();
         let here = self.here.digest();
         self.sets
             .retain(|digest, set| set.is_empty() || *digest == here || present.contains(digest));
         self.reads.retain(|digest, _| present.contains(digest));
-        for digest in present.iter().filter(|digest| !self.sets.contains_key(digest)) {
+        for digest in present.iter().filter(|digest| !self.sets.contains_key(*digest)) {
             self.reads.entry(*digest).or_insert(Some(now));
         }
         self.others = others;
@@ -58,7 +62,7 @@ impl MemberHandlers {
         let Some(at) = self.reads.get_mut(&digest) else { return };
         match set.filter(|set| set.digest() == digest) {
             Some(set) => {
-                self.reads.remove(&digest);
+                self.reads.swap_remove(&digest);
                 self.sets.insert(digest, set);
             }
             None => *at = Some(now + READ_HANDLERS_AGAIN),

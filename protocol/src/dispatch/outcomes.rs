@@ -26,8 +26,10 @@ mod recent;
 mod tests;
 mod watches;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use self::early::EarlyLookups;
 use self::lookups::LookupQueue;
@@ -39,6 +41,7 @@ use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::machine::Machine;
+use crate::sort::CollectOrdered;
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 use crate::wire::hint::Hint;
@@ -179,7 +182,7 @@ pub struct Outcomes {
     is_lookup_in_flight: bool,
     /// The callers that came after the lookup in flight was sent.
     late: HashSet<WaiterId>,
-    to_notify: BTreeMap<NodeId, Vec<JobId>>,
+    to_notify: IndexMap<NodeId, Vec<JobId>>,
     notify_at: Option<Instant>,
     effects: VecDeque<Effect>,
 }
@@ -222,7 +225,7 @@ impl Outcomes {
             unawaited: VecDeque::new(),
             is_lookup_in_flight: false,
             late: HashSet::new(),
-            to_notify: BTreeMap::new(),
+            to_notify: IndexMap::new(),
             notify_at: None,
             effects: VecDeque::new(),
         }
@@ -369,7 +372,7 @@ impl Outcomes {
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
-        let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
+        let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect_ordered();
         let tell = nodes.into_iter().map(|node| Effect::NotifyCancelled { node });
         self.effects.extend(tell);
     }

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::INSERTS_MAX;
 use super::member_handlers::MemberHandlers;
 use crate::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
@@ -21,6 +23,7 @@ use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::JobSpec;
 use crate::job::handlers::HandlerSet;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+use crate::sort::IntoSorted;
 
 /// The maximum total number of prerequisites in one batch. It allows a batch of the maximum size to
 /// form a chain, with a last job that waits for all the others.
@@ -36,7 +39,7 @@ pub enum RunsAt {
 }
 
 /// The handlers whose jobs this node accepts.
-pub type KnownHandlers = BTreeMap<HandlerName, RunsAt>;
+pub type KnownHandlers = IndexMap<HandlerName, RunsAt>;
 
 /// The reason for rejecting a batch. None of its jobs is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -201,7 +204,7 @@ impl JobPlacement {
         if !self.inserts.has_room_for(specs.iter().map(|spec| bytes(spec)).sum()) {
             return Err(EnqueueRefusal::Busy(self.inserts.total()));
         }
-        let mut by_tenant = BTreeMap::<&Tenant, (usize, bool)>::new();
+        let mut by_tenant = IndexMap::<&Tenant, (usize, bool)>::new();
         for spec in &specs {
             let (jobs, needs_slot) = by_tenant.entry(&spec.tenant).or_default();
             *jobs += 1;
@@ -213,7 +216,7 @@ impl JobPlacement {
                 return Err(EnqueueRefusal::Overloaded { tenant: spec.tenant.clone(), waited });
             }
         }
-        for (tenant, (jobs, needs_slot)) in by_tenant {
+        for (tenant, (jobs, needs_slot)) in by_tenant.into_sorted() {
             if needs_slot && let Some(waited) = overload(tenant) {
                 return Err(EnqueueRefusal::Overloaded { tenant: tenant.clone(), waited });
             }

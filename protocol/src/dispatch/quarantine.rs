@@ -22,8 +22,10 @@
 //! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
 //! is alone or partitioned therefore keeps running all jobs.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+use indexmap::{IndexMap, IndexSet};
 
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::obstacle::ExcludedJobs;
@@ -125,7 +127,7 @@ struct Trial {
     own: AttemptTally,
     last_failure: Instant,
     consecutive_successes: u32,
-    reports: BTreeMap<NodeId, (Instant, AttemptTally)>,
+    reports: IndexMap<NodeId, (Instant, AttemptTally)>,
     asks: u32,
     ask_at: Instant,
     diversion: Option<Diversion>,
@@ -145,11 +147,11 @@ struct Diversion {
 #[derive(Debug, Default)]
 pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
-    history: BTreeMap<HandlerName, VecDeque<AttemptSample>>,
+    history: IndexMap<HandlerName, VecDeque<AttemptSample>>,
     trials: BTreeMap<JobScope, Trial>,
     /// For each scope whose jobs failed about as often on the peers, the earliest time for another
     /// trial.
-    cooldowns: BTreeMap<JobScope, Instant>,
+    cooldowns: IndexMap<JobScope, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -252,7 +254,7 @@ impl Quarantine {
     /// Surveys the peers and allows probes when due, and ends the trials without recent failures.
     pub fn handle_timeout(&mut self, now: Instant, peers: &Peers) {
         let mut due = Vec::new();
-        for (scope, trial) in self.trials.iter_mut() {
+        for (scope, trial) in &mut self.trials {
             let closed_until =
                 trial.diversion.as_mut().map(|diversion| &mut diversion.closed_until);
             if closed_until.and_then(|until| until.take_if(|until| *until <= now)).is_some() {
@@ -317,7 +319,7 @@ impl Quarantine {
             window.filter(|it| it.has_failed && !it.is_settled).collect();
         let count = match scope.tenant {
             Some(_) => failures.len(),
-            None => failures.iter().map(|it| &it.tenant).collect::<BTreeSet<_>>().len(),
+            None => failures.iter().map(|it| &it.tenant).collect::<IndexSet<_>>().len(),
         };
         let Some(first) = failures.last().filter(|_| count >= TRIAL_FAILURES) else { return };
         let trial = Trial {
@@ -325,7 +327,7 @@ impl Quarantine {
             own: self.tally(&scope, first.at),
             last_failure: now,
             consecutive_successes: 0,
-            reports: BTreeMap::new(),
+            reports: IndexMap::new(),
             asks: 0,
             ask_at: now,
             diversion: None,

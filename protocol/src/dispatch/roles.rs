@@ -22,6 +22,7 @@ use crate::id::NodeId;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::member::links::Links;
 use crate::member::{Member, MemberState};
+use crate::sort::CollectOrdered;
 
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,7 @@ impl PeerProfile {
             is_suspect: it.state == MemberState::Suspect,
             is_linked: true,
         };
-        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
+        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect_ordered();
         for (node, it) in links.unlinked() {
             all.insert(
                 node.clone(),
@@ -85,7 +86,7 @@ impl Roles {
             is_first: before.peek().is_none(),
             is_poller: before
                 .all(|it| it.handlers != here.digest() || it.is_suspect || !it.is_linked),
-            unlinked: unlinked.map(|(node, _)| node.clone()).collect(),
+            unlinked: unlinked.map(|(node, _)| node.clone()).collect_ordered(),
             here: here.digest(),
             has_handlers: !here.is_empty(),
             mesh_peers: others.len(),

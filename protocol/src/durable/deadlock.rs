@@ -3,10 +3,11 @@
 //!
 //! The jobs can be on several nodes, so each job adds its call to a per-limit record in the store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{JobId, Tenant};
@@ -112,7 +113,7 @@ impl WaitingCalls {
     pub fn confirm(&mut self, rows: &[JobRow]) {
         use JobState::{Failed, Queued, Running, Scheduled};
 
-        let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
+        let jobs: IndexMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
             // Accept a lower attempt count too, because a step can reset the count during an
             // attempt.

@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use self::actor::{Actor, ActorCall, ActorPhase, CachedActor, Novelty, ReadNeed};
 pub use self::effect::{Effect, Event, HostRequest, Input, Response};
 use super::bounds::{REPEATS_SUSPECTED_FOR, TURNS_MAX};
@@ -45,6 +47,7 @@ use crate::job::handlers::HandlerSet;
 use crate::job::queue::HandlerQueue;
 use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
 use crate::machine::Machine;
+use crate::sort::CollectOrdered;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, Lookup, NextDue, Start};
@@ -80,7 +83,7 @@ pub struct HostConfig {
     /// The handlers of messages, each with the name of its actors' type.
     pub types: BTreeMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
-    pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    pub policies: IndexMap<HandlerName, RetryPolicy>,
     /// The limits that apply to this node alone.
     pub sharing: Sharing,
     /// The settings for polling the store.
@@ -122,7 +125,7 @@ pub struct Host {
     next_number: u64,
 
     // The actors.
-    busy: BTreeMap<StateKey, Box<Actor>>,
+    busy: IndexMap<StateKey, Box<Actor>>,
     idle: Cache<CachedActor>,
     /// The busy actors that may be able to make progress. They advance once all inputs of a batch
     /// are handled.
@@ -131,7 +134,7 @@ pub struct Host {
     /// because an actor can send a message to itself, and its entry is then still being updated.
     to_wake: Vec<StateKey>,
     turn_slots: TurnSlots,
-    tasks: BTreeMap<u64, StateKey>,
+    tasks: IndexMap<u64, StateKey>,
     /// `suspects` holds the crash suspects that wait to start, each with the time it was queued.
     /// `last_suspect` is the one that started last, with its start time.
     suspects: VecDeque<(StateKey, Instant)>,
@@ -144,16 +147,16 @@ pub struct Host {
 
     // The calls.
     /// The callers that are handlers or singletons, each with whether it awaits a stored message.
-    handlers: BTreeMap<u64, bool>,
-    call_units: (usize, BTreeMap<Tenant, usize>),
+    handlers: IndexMap<u64, bool>,
+    call_units: (usize, IndexMap<Tenant, usize>),
     /// The forwarded calls, oldest first, each with its destination node.
     relayed: BTreeMap<u64, (NodeId, ActorCall)>,
     /// The batches of calls being stored. The flag is set if the batch came from an actor's
     /// mailbox.
-    storing: BTreeMap<u64, (Vec<ActorCall>, bool)>,
+    storing: IndexMap<u64, (Vec<ActorCall>, bool)>,
     /// Caches, for each tenant, handler and queue, whether its messages are neither paused nor
     /// under a mesh-wide limit. Each entry has an expiry time.
-    clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
+    clearances: IndexMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
     mesh: MeshView,
@@ -182,13 +185,17 @@ impl Host {
     /// drawn from it.
     pub fn new(owner: Owner, mut config: HostConfig, seed: u64) -> Self {
         config.types.retain(|handler, _| config.here.contains(handler));
-        let others =
-            config.here.names().filter(|it| !config.types.contains_key(it)).cloned().collect();
+        let others = config
+            .here
+            .names()
+            .filter(|it| !config.types.contains_key(it))
+            .cloned()
+            .collect_ordered();
         let weights = NodeGates::new(config.sharing.clone()).begin_claim().options;
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
             accepts: config.here.only(|handler| config.types.contains_key(handler)),
-            kinds: config.types.values().cloned().collect(),
+            kinds: config.types.values().cloned().collect_ordered(),
             is_leased: true,
             is_draining: false,
             is_closed: false,
@@ -197,22 +204,22 @@ impl Host {
             unix_ms: 0,
             next_number: rng.u64(1..1 << 62),
             rng,
-            busy: BTreeMap::new(),
+            busy: IndexMap::new(),
             idle: Cache::new(1),
             ready: VecDeque::new(),
             to_wake: Vec::new(),
             turn_slots: TurnSlots::new(config.sharing.clone()),
-            tasks: BTreeMap::new(),
+            tasks: IndexMap::new(),
             suspects: VecDeque::new(),
             last_suspect: None,
             sweep_at: None,
             overload: Overload::new(config.sharing.tenants.clone()),
             is_shedding: false,
-            handlers: BTreeMap::new(),
+            handlers: IndexMap::new(),
             call_units: Default::default(),
             relayed: BTreeMap::new(),
-            storing: BTreeMap::new(),
-            clearances: BTreeMap::new(),
+            storing: IndexMap::new(),
+            clearances: IndexMap::new(),
             mesh: MeshView::alone(&owner.node, &config.here),
             unlinked: BTreeMap::new(),
             suspects_repeats_until: Instant::ZERO,
@@ -259,7 +266,7 @@ impl Host {
 
     /// Removes the claims that the host still holds from `audit`, which confirms them.
     pub fn audit(&mut self, audit: &mut Audit) {
-        audit.confirm(&self.claims().collect(), self.opens.in_flight_since());
+        audit.confirm(&self.claims().collect_ordered(), self.opens.in_flight_since());
         self.stranded.audited(self.now, audit.stranded(), self.opens.in_flight_since());
     }
 
@@ -282,7 +289,7 @@ impl Host {
     /// Applies `change` to an actor, marking it busy if necessary. Queues the actor to advance if
     /// it is then ready.
     fn with(&mut self, key: &StateKey, change: impl FnOnce(&mut Self, &mut Actor)) {
-        let mut actor = self.busy.remove(key).unwrap_or_else(|| {
+        let mut actor = self.busy.swap_remove(key).unwrap_or_else(|| {
             let kind = self.kinds.get(type_of(&key.key)).cloned().unwrap_or_default();
             Box::new(Actor::new(key.clone(), kind, self.idle.take(key).unwrap_or_default()))
         });
@@ -456,7 +463,7 @@ impl Host {
             let waited = self.overload.refuses(self.now, &it.key.tenant, || true, || true)?;
             Some((it.key.tenant.clone(), waited))
         });
-        let late: BTreeMap<_, _> = late.collect();
+        let late: BTreeMap<_, _> = late.collect_ordered();
         let was_shedding = std::mem::replace(&mut self.is_shedding, !late.is_empty());
         if was_shedding || self.is_shedding {
             self.effects.push_back(Effect::Shed(late));
@@ -562,7 +569,7 @@ impl Machine for Host {
         match input {
             Input::Call { caller, job, is_of_handler } => self.call(caller, job, is_of_handler),
             Input::HandlerLeft(caller) => {
-                self.handlers.remove(&caller);
+                self.handlers.swap_remove(&caller);
                 self.close_unless_needed();
             }
             Input::Frame(from, frame) => self.receive(from, frame),
@@ -570,7 +577,7 @@ impl Machine for Host {
             Input::HostEvent(host_event) => self.host_event(host_event),
             Input::Response(response) => self.response(response),
             Input::Ran(task, ran) => {
-                if let Some(key) = self.tasks.remove(&task) {
+                if let Some(key) = self.tasks.swap_remove(&task) {
                     self.with(&key, |host, actor| host.ran(actor, ran));
                 }
             }

@@ -18,6 +18,7 @@ use crate::dispatch::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
 use crate::fair::{ClaimFilter, TenantOptionsMap};
 use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
+use crate::sort::CollectOrdered;
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
@@ -200,7 +201,7 @@ impl Intake {
             let me = self.others.contains(&lane.handler).then(|| mesh.router.peers().me());
             let nodes = mesh.roles.delegates(now.as_micros()).map(|(node, _)| node).chain(me);
             let serving = nodes.filter(|node| mesh.router.peers().runs(node, &lane));
-            let nodes: Routed = serving.map(|node| (node.clone(), priority)).collect();
+            let nodes: Routed = serving.map(|node| (node.clone(), priority)).collect_ordered();
             self.expect(now, RIVAL_CHECK * u32::from(!nodes.is_empty()));
             self.permits.yielded(now, lane, seq, !nodes.is_empty());
             self.nudge(nodes);

@@ -4,11 +4,14 @@
 //! to each peer covers them all. A peer that does not answer is asked again for a while, because it
 //! might be the only one with matching code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::{PEER_BACKOFF, VERDICTS_MAX};
 use crate::id::NodeId;
+use crate::sort::CollectOrdered;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
@@ -39,7 +42,7 @@ impl Inquiry {
 
 /// The questions that this node has asked, by their number.
 #[derive(Debug, Default)]
-pub(super) struct Readers(BTreeMap<u64, Inquiry>);
+pub(super) struct Readers(IndexMap<u64, Inquiry>);
 
 impl Readers {
     /// Returns the peers that answered yes, or `None` if the question is pending, expired or not
@@ -70,7 +73,7 @@ impl Readers {
                 inquiry.deadline = deadline;
             }
             (inquiry.unanswered, inquiry.expires_at) =
-                (BTreeSet::from_iter(peers), now + READERS_TTL);
+                (peers.into_iter().collect_ordered::<BTreeSet<_>>(), now + READERS_TTL);
         } else if now < inquiry.repeat_at {
             return BTreeSet::new();
         }

@@ -11,6 +11,7 @@ use super::fields::ShelvedFields;
 use crate::id::{JobId, NodeId};
 use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec};
+use crate::sort::CollectOrdered;
 use crate::store::NewJob;
 use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 
@@ -136,7 +137,7 @@ impl Timers {
     pub fn keep_live(&mut self, jobs: &[JobId]) {
         if jobs.len() < LISTED_TIMERS_MAX {
             let live: BTreeSet<_> =
-                jobs.iter().flat_map(|id| [*id, message_of_timer(*id)]).collect();
+                jobs.iter().flat_map(|id| [*id, message_of_timer(*id)]).collect_ordered();
             self.0.retain(|_, timer| live.contains(&timer.message()));
         }
     }

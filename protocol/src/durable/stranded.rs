@@ -5,7 +5,9 @@
 //! reply to that start was lost. Once two audits have found such a claim untracked, the claim's
 //! attempt can be interrupted at any time. The host must then no longer run the message.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use indexmap::IndexMap;
 
 use crate::dispatch::bounds::ORPHANS_MAX;
 use crate::job::Claim;
@@ -15,7 +17,7 @@ use crate::time::Instant;
 pub(super) struct Stranded {
     /// The claims that the last audit found untracked, each with the time when that was first
     /// noticed.
-    missed: BTreeMap<Claim, Instant>,
+    missed: IndexMap<Claim, Instant>,
     /// The most recently abandoned claims. They are remembered because a delayed reply can still
     /// contain a claim that the store has since ended.
     given_up: VecDeque<Claim>,

@@ -8,7 +8,10 @@
 //! call an actor could use up a limit that the actor needs.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::Hash;
 use std::sync::Arc;
+
+use indexmap::IndexMap;
 
 use super::bounds::TURNS_MAX;
 use crate::fair::{ClaimFilter, NodeGates, Sharing};
@@ -40,8 +43,8 @@ pub(super) struct TurnSlots {
     sharing: Sharing,
     gates: NodeGates,
     taken: usize,
-    by_tenant: BTreeMap<Tenant, usize>,
-    by_kind: BTreeMap<(Tenant, Arc<str>), usize>,
+    by_tenant: IndexMap<Tenant, usize>,
+    by_kind: IndexMap<(Tenant, Arc<str>), usize>,
     /// The actors waiting for a turn slot. The flag is set if the actor holds a claim.
     waiting: BTreeMap<TurnLane, VecDeque<(StateKey, bool)>>,
     /// The lane that got the last turn slot. Lanes are served round-robin.
@@ -50,9 +53,9 @@ pub(super) struct TurnSlots {
     may_grant: bool,
 }
 
-fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, change: isize) {
+fn count<K: Hash + Eq + Clone>(counts: &mut IndexMap<K, usize>, key: &K, change: isize) {
     match counts.get(key).unwrap_or(&0).saturating_add_signed(change) {
-        0 => counts.remove(key),
+        0 => counts.swap_remove(key),
         count => counts.insert(key.clone(), count),
     };
 }

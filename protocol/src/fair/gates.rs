@@ -10,9 +10,12 @@
 //!
 //! The deque can also *defer* a tenant in favour of others, which has the effect of a closed gate.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::GATES_MAX;
 use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
@@ -83,7 +86,7 @@ pub struct NodeGates {
     queues: GatesOf<Option<QueueName>>,
     /// The tenants that are deferred in favour of others. Each value is the highest priority among
     /// the tenant's jobs that may be waiting in the store.
-    deferred: BTreeMap<Tenant, Option<i16>>,
+    deferred: IndexMap<Tenant, Option<i16>>,
     /// The highest priority of the waiting jobs of tenants whose deferral has ended.
     resumed: Option<i16>,
 }
@@ -142,7 +145,7 @@ impl NodeGates {
         if is_deferred {
             self.deferred.insert(tenant.clone(), None);
         } else {
-            self.resumed = self.resumed.max(self.deferred.remove(tenant).flatten());
+            self.resumed = self.resumed.max(self.deferred.swap_remove(tenant).flatten());
         }
         self.tenants.toggled.push(tenant.clone());
     }
@@ -361,7 +364,7 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
 /// The gates of all tenants, all handlers or all queues.
 #[derive(Clone, Debug)]
 struct GatesOf<K> {
-    gates: BTreeMap<K, Gate>,
+    gates: IndexMap<K, Gate>,
     closed: BTreeSet<K>,
     /// The gates with an empty bucket, ordered by the time of their next token.
     opening: BTreeSet<(Instant, K)>,
@@ -376,7 +379,7 @@ struct GatesOf<K> {
 impl<K> Default for GatesOf<K> {
     fn default() -> Self {
         Self {
-            gates: BTreeMap::new(),
+            gates: IndexMap::new(),
             closed: BTreeSet::new(),
             opening: BTreeSet::new(),
             filling: BTreeSet::new(),
@@ -386,13 +389,13 @@ impl<K> Default for GatesOf<K> {
     }
 }
 
-impl<K: Ord + Clone> GatesOf<K> {
+impl<K: Ord + Hash + Clone> GatesOf<K> {
     /// Applies `change` to a gate, and then opens, closes or drops the gate as needed.
     fn change(&mut self, now: Instant, key: &K, limits: Limits, change: impl FnOnce(&mut Gate)) {
         if !limits.any() {
             return;
         }
-        let mut gate = self.gates.remove(key).unwrap_or_default();
+        let mut gate = self.gates.swap_remove(key).unwrap_or_default();
         self.clear_deadlines(key, &mut gate);
         change(&mut gate);
         let (refilled_at, drop_at) =
@@ -444,7 +447,7 @@ impl<K: Ord + Clone> GatesOf<K> {
         let is_idle = |(_, key): &&(Instant, K)| self.gates[key].inside == 0;
         let next = self.filling.first().or_else(|| self.opening.iter().find(is_idle));
         let Some((_, key)) = next.cloned() else { return };
-        let Some(mut gate) = self.gates.remove(&key) else { return };
+        let Some(mut gate) = self.gates.swap_remove(&key) else { return };
         self.clear_deadlines(&key, &mut gate);
         self.set_closed(&key, false, gate.awaited.is_some());
         if gate.awaited.is_some() {

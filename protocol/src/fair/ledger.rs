@@ -9,7 +9,10 @@
 //! data streams* (ICDT 2005).
 
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 /// The maximum number of tenants whose usage is reported individually, so that the table stays
 /// readable.
@@ -67,16 +70,16 @@ pub struct Ledger<K> {
     rows: BTreeMap<K, (Duration, Usage)>,
     others: Usage,
     /// For each tenant in `rows`, the total duration of its polls that stalled their thread.
-    stalls: BTreeMap<K, Duration>,
+    stalls: IndexMap<K, Duration>,
 }
 
 impl<K> Default for Ledger<K> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), others: Usage::default(), stalls: BTreeMap::new() }
+        Self { rows: BTreeMap::new(), others: Usage::default(), stalls: IndexMap::new() }
     }
 }
 
-impl<K: Ord + Clone> Ledger<K> {
+impl<K: Ord + Hash + Clone> Ledger<K> {
     /// Adds `usage` to the row of `tenant`.
     ///
     /// If the tenant has no row and the table is full, the least busy tenant, judged by
@@ -95,7 +98,7 @@ impl<K: Ord + Clone> Ledger<K> {
             if let Some((inherited, row)) = self.rows.remove(&lowest) {
                 rank += inherited;
                 self.others.add(&row);
-                self.stalls.remove(&lowest);
+                self.stalls.swap_remove(&lowest);
             }
         }
         self.rows.insert(tenant.clone(), (rank, *usage));

@@ -6,8 +6,9 @@
 //!
 //! Source: Nichols, Jacobson, *Controlling queue delay* (ACM Queue, 2012).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::GATES_MAX;
 use super::options::TenantOptionsMap;
@@ -23,7 +24,7 @@ const OVERLOAD_WINDOW: Duration = Duration::from_millis(100);
 pub struct Overload {
     tenants: TenantOptionsMap,
     /// Holds at most [`GATES_MAX`] tenants. The jobs of further tenants are not rejected.
-    late: BTreeMap<Tenant, LatePeriod>,
+    late: IndexMap<Tenant, LatePeriod>,
     swept_at: Instant,
 }
 
@@ -40,14 +41,14 @@ struct LatePeriod {
 impl Overload {
     /// Creates a tracker with no overloaded tenants.
     pub fn new(tenants: TenantOptionsMap) -> Self {
-        Self { tenants, late: BTreeMap::new(), swept_at: Instant::ZERO }
+        Self { tenants, late: IndexMap::new(), swept_at: Instant::ZERO }
     }
 
     /// Records that a job starts after a queueing delay of `waited`.
     pub fn observe(&mut self, now: Instant, tenant: &Tenant, waited: Duration) {
         let Some(wait_max) = self.tenants.of(tenant).longest_wait() else { return };
         if waited <= wait_max {
-            self.late.remove(tenant);
+            self.late.swap_remove(tenant);
         } else if let Some(late) = self.late.get_mut(tenant) {
             (late.last, late.waited) = (now, waited);
         } else if self.has_room(now) {

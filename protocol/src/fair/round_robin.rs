@@ -12,8 +12,11 @@
 //! An idle tenant does not accumulate a balance. When no tenant has work, all debts are cleared,
 //! because nobody is waiting for them to be repaid.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::hash::Hash;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::{TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 
@@ -25,7 +28,7 @@ const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct RoundRobin<K> {
     quantum_ns: i64,
-    accounts: BTreeMap<K, DeficitAccount>,
+    accounts: IndexMap<K, DeficitAccount>,
     /// The newly active tenants with a positive balance.
     newcomers: VecDeque<K>,
     /// The tenants that have already run and have a positive balance.
@@ -50,12 +53,12 @@ struct DeficitAccount {
     is_idle: bool,
 }
 
-impl<K: Ord + Clone> RoundRobin<K> {
+impl<K: Ord + Hash + Clone> RoundRobin<K> {
     /// Creates an empty scheduler. `quantum` is clamped to between 1 microsecond and 1 second.
     pub fn new(quantum: Duration) -> Self {
         Self {
             quantum_ns: ns(quantum.clamp(Duration::from_micros(1), Duration::from_secs(1))),
-            accounts: BTreeMap::new(),
+            accounts: IndexMap::new(),
             newcomers: VecDeque::new(),
             rotation: VecDeque::new(),
             spent: VecDeque::new(),
@@ -430,7 +433,7 @@ mod tests {
             steps in prop::collection::vec((0usize..6, 1u64..2_000, any::<bool>()), 1..400),
         ) {
             let mut round = RoundRobin::new(QUANTUM);
-            let mut busy = BTreeMap::new();
+            let mut busy = IndexMap::new();
             for (tenant, took, is_more) in steps {
                 round.ready(&tenant, 1);
                 busy.entry(tenant).or_insert(0);

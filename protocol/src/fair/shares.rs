@@ -25,11 +25,14 @@
 //!
 //! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::{BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 use crate::id::{JobId, Tenant};
+use crate::sort::IntoSorted;
 use crate::time::Instant;
 use crate::time::ewma::ewma;
 
@@ -57,7 +60,7 @@ const KEPT_ONE_IN: usize = 8;
 /// The accounts of the tenants that are active on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Shares {
-    accounts: BTreeMap<Tenant, SlotAccount>,
+    accounts: IndexMap<Tenant, SlotAccount>,
     index: AccountIndex,
     runs: HashMap<JobId, ChargedJob>,
     /// The position of the tenant that was served last, plus a share of the time unused since.
@@ -421,7 +424,7 @@ impl Shares {
             || self.next_expiry().is_some_and(|at| at <= now))
             && let Some((_, tenant)) = self.index.idle.pop_first()
         {
-            self.index.replace(&tenant, self.accounts.remove(&tenant).as_ref(), None);
+            self.index.replace(&tenant, self.accounts.swap_remove(&tenant).as_ref(), None);
         }
         if now >= self.charged_at + CHARGE_EVERY {
             self.charged_at = now;
@@ -430,7 +433,7 @@ impl Shares {
     }
 
     fn charge_running(&mut self) {
-        let mut due = BTreeMap::<Tenant, Duration>::new();
+        let mut due = IndexMap::<Tenant, Duration>::new();
         for run in self.runs.values_mut() {
             let elapsed = self.now.saturating_since(run.since);
             if elapsed > TENANT_ADVANCE_MAX {
@@ -441,7 +444,7 @@ impl Shares {
         if due.is_empty() {
             return;
         }
-        for (tenant, time) in due {
+        for (tenant, time) in due.into_sorted() {
             self.update(&tenant, |account| account.charge(time));
         }
         // Advance `reached` even while no job starts. Otherwise a new tenant would be owed the slot

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
 use crate::job::encoding::Suspension;
@@ -93,7 +95,7 @@ pub(super) struct Branch {
 }
 
 /// The first wait of each line, keyed by the signals that the line waits for.
-type Heads<'a> = BTreeMap<&'a [MailSource], &'a Branch>;
+type Heads<'a> = IndexMap<&'a [MailSource], &'a Branch>;
 
 impl Branch {
     fn is_in_line(&self) -> bool {

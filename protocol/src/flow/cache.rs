@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
 use crate::job::ClaimedJob;
@@ -62,7 +64,7 @@ impl KnownFlow {
                 let deadline = *left + Duration::from_millis(earlier.now_ms);
                 *left = deadline.saturating_sub(Duration::from_millis(now_ms));
             }
-            let positions: BTreeMap<_, _> =
+            let positions: IndexMap<_, _> =
                 steps.iter().map(|it| it.name.clone()).zip(0_usize..).collect();
             self.quiet = earlier.quiet;
             for step in flow.steps {
@@ -105,7 +107,7 @@ struct CachedFlow {
 /// Entries also expire, because a flow can finish on another node without this node noticing.
 #[derive(Debug, Default)]
 pub struct FlowCache {
-    entries: BTreeMap<JobId, CachedFlow>,
+    entries: IndexMap<JobId, CachedFlow>,
     by_last_used: BTreeMap<u64, JobId>,
     by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
@@ -146,7 +148,7 @@ impl FlowCache {
     }
 
     fn remove(&mut self, job: JobId) -> Option<CachedFlow> {
-        let entry = self.entries.remove(&job)?;
+        let entry = self.entries.swap_remove(&job)?;
         self.by_last_used.remove(&entry.last_used);
         self.by_expiry.remove(&(entry.known.expires_ms(), job));
         self.bytes -= entry.known.bytes();

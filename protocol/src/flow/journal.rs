@@ -24,6 +24,7 @@ use super::notes::{Note, NoteHistory, StepFailure, UnsentNotes, WorkTime, is_int
 use super::undecodable::is_deadline;
 use crate::job::Claim;
 use crate::job::encoding::MailKind;
+use crate::sort::CollectOrdered;
 use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};
 use crate::store::flows::resume::FlowEventTimes;
 use crate::store::flows::runs::StoredFlow;
@@ -225,7 +226,7 @@ impl Journal {
             unreplayed: failures()
                 .map(|it| it.rank)
                 .chain(history.ranks.values().copied())
-                .collect(),
+                .collect_ordered(),
             frontier: failures().map(|it| it.position).max(),
             is_behind: false,
             unseen: BTreeSet::new(),

@@ -4,9 +4,11 @@
 //! then end in the order in which their events happened. The events are delivered at their original
 //! intervals, or sooner if the handler is idle.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::HIDDEN_GRACE;
 use crate::id::JobId;
@@ -48,8 +50,8 @@ impl EventTimesQuery {
 /// it has no event.
 #[derive(Debug, Default)]
 pub(super) struct MissedEvents {
-    arrivals: BTreeMap<MailSource, VecDeque<Moment>>,
-    deadlines: BTreeMap<Arc<str>, Option<Moment>>,
+    arrivals: IndexMap<MailSource, VecDeque<Moment>>,
+    deadlines: IndexMap<Arc<str>, Option<Moment>>,
     /// The wall-clock time of the latest delivered event, and when it was delivered.
     latest: Option<(u64, Instant)>,
 }
@@ -59,7 +61,7 @@ impl MissedEvents {
     pub(super) fn question(&self, steps: &[(&Arc<str>, &Expected)]) -> Option<EventTimesQuery> {
         let mut question = EventTimesQuery::default();
         for (name, it) in steps.iter().filter(|(_, it)| it.is_late || steps.len() > 1) {
-            let unknown = it.sources.iter().filter(|it| !self.arrivals.contains_key(it));
+            let unknown = it.sources.iter().filter(|it| !self.arrivals.contains_key(*it));
             question.sources.extend(unknown.cloned());
             if it.is_overdue && !self.deadlines.contains_key(*name) {
                 question.steps.push(Arc::clone(name));

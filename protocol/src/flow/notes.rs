@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use super::retries::{StoredBackoff, is_backoff};
@@ -132,11 +133,11 @@ pub(super) struct NoteHistory {
     /// The position of each result in the replay order.
     pub(super) ranks: BTreeMap<Arc<str>, u64>,
     pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
-    pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) malformed: IndexMap<Arc<str>, Arc<str>>,
     /// Maps each step with an observed failure to the step that the handler started next.
-    pub(super) followers: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) followers: IndexMap<Arc<str>, Arc<str>>,
     /// For each enclosing step, the first position at which its nested steps are stored.
-    pub(super) enclosures: BTreeMap<Arc<str>, usize>,
+    pub(super) enclosures: IndexMap<Arc<str>, usize>,
     pub(super) rejected: BTreeSet<Arc<str>>,
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
@@ -221,14 +222,14 @@ impl NoteHistory {
             Note::Encloses(step) => _ = self.enclosures.insert(step, position + 1),
             Note::Rejected(step) => _ = self.rejected.insert(step),
             Note::Retried(step) => {
-                self.followers.remove(&step);
+                self.followers.swap_remove(&step);
                 let failures = self.failures.remove_entry(&step);
                 self.reopened.extend(failures.filter(|_| self.is_declared));
             }
             // Keep the wait's rank, because it may get the same outcome again.
             Note::Reopened { malformed: None, .. } => {}
             Note::Reopened { step, malformed: Some(answer) } => {
-                self.followers.remove(&step);
+                self.followers.swap_remove(&step);
                 self.rejected.remove(&step);
                 self.ranks.remove(&step);
                 self.malformed.insert(step, answer);

@@ -10,7 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::cache::KnownFlow;
+use crate::sort::CollectOrdered;
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -28,14 +31,14 @@ pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 #[derive(Debug, Default)]
 pub struct WaitPolls {
     /// All stored, unanswered waits that the handler has not reached yet.
-    open: BTreeMap<Arc<str>, StepRecord>,
+    open: IndexMap<Arc<str>, StepRecord>,
     /// The *quiet* waits in `open`: those for which an earlier attempt found nothing ready.
-    quiet: BTreeMap<Arc<str>, StepRecord>,
+    quiet: IndexMap<Arc<str>, StepRecord>,
     /// The mailbox sources of the waits in `quiet`, except those for which a hint has arrived
     /// since.
     unready: BTreeSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
-    children: BTreeMap<u32, Instant>,
+    children: IndexMap<u32, Instant>,
     /// For each wait whose first poll is postponed, the digest of one of its mailbox sources.
     postponed: BTreeMap<Arc<str>, u32>,
     needs_hold: bool,
@@ -52,7 +55,7 @@ impl WaitPolls {
             known.flow.steps.iter().filter(|it| it.result.is_none() && !it.awaits.is_empty());
         Self {
             open: open.map(|step| (step.name.clone(), step.clone())).collect(),
-            unready: sources.map(|source| MailSource(source.clone()).digest()).collect(),
+            unready: sources.map(|source| MailSource(source.clone()).digest()).collect_ordered(),
             quiet: quiet.map(|step| (step.name.clone(), step.clone())).collect(),
             needs_hold: is_serial,
             ..Self::default()
@@ -67,7 +70,7 @@ impl WaitPolls {
     /// Records a hint that the mailbox source with this digest might be ready.
     pub fn hint(&mut self, digest: u32) {
         self.unready.remove(&digest);
-        self.children.remove(&digest);
+        self.children.swap_remove(&digest);
     }
 
     /// Returns those of `sources` that may be ready.
@@ -84,7 +87,7 @@ impl WaitPolls {
         sources: &[MailSource],
         has_timeout: bool,
     ) -> Duration {
-        if let Some(stored) = self.quiet.remove(name) {
+        if let Some(stored) = self.quiet.swap_remove(name) {
             let is_quiet = !std::mem::take(&mut self.needs_hold)
                 && sources.iter().map(|it| &it.0).eq(&stored.awaits)
                 && sources.iter().all(|it| self.unready.contains(&it.digest()));
@@ -110,7 +113,7 @@ impl WaitPolls {
         name: &str,
         sources: &[MailSource],
     ) -> Option<Duration> {
-        let stored = self.open.remove(name)?;
+        let stored = self.open.swap_remove(name)?;
         let left = stored.wakes_in.unwrap_or(WAIT_SNOOZE);
         let left = left.saturating_sub(now.saturating_since(Instant::ZERO));
         (!left.is_zero() && sources.iter().map(|it| &it.0).eq(&stored.awaits)).then_some(left)

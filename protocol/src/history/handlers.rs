@@ -1,12 +1,13 @@
 //! Sums the figures of each handler over a period.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::rollup::{Figures, OutcomeCounts, Rollup};
 use super::selection::HistoryFilter;
+use crate::sort::IntoSorted;
 use crate::time::micros;
 
 #[derive(Debug, Serialize)]
@@ -44,7 +45,7 @@ impl HandlerFigures {
 /// Returns each handler's figures, sorted by name, for one queue or for all queues.
 pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<HandlerFigures> {
     let selection = HistoryFilter { queue, handler: None };
-    let mut sums = BTreeMap::<&str, (Figures, OutcomeCounts)>::new();
+    let mut sums = IndexMap::<&str, (Figures, OutcomeCounts)>::new();
     for rollup in rollups {
         for (handler, _, figures) in selection.of(rollup) {
             sums.entry(handler).or_default().0.add(figures);
@@ -54,7 +55,8 @@ pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<Handl
             sums.entry(names.0).or_default().1.add(part);
         }
     }
-    sums.into_iter()
+    sums.into_sorted()
+        .into_iter()
         .map(|(handler, (timed, untimed))| HandlerFigures::new(handler, &timed, untimed))
         .collect()
 }

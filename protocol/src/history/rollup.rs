@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
+use crate::sort::IntoSorted;
 use crate::time::micros;
 
 /// The number of name pairs, such as a handler and a queue, that get their own row in a
@@ -264,13 +266,13 @@ impl Rollup {
     }
 
     fn raise_peaks(&mut self, counted: &HandlerTable<Figures>) {
-        let mut sums = BTreeMap::<_, u64>::new();
+        let mut sums = IndexMap::<_, u64>::new();
         for (handler, queue, figures) in counted.iter().filter(|it| it.2.due > 0) {
             for names in [("", ""), ("", queue), (handler, ""), (handler, queue)] {
                 *sums.entry(names).or_default() += figures.due;
             }
         }
-        for ((handler, queue), due) in sums {
+        for ((handler, queue), due) in sums.into_sorted() {
             if self.peaks.get(handler, queue).is_some() || self.peaks.pairs() < PAIRS_MAX {
                 self.peaks.update(handler, queue, |it| *it = due.max(*it));
             }

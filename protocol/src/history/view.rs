@@ -9,7 +9,7 @@ use super::period::Period;
 use super::rollup::{Mark, MarkKind, Rollup, RunTotals};
 use super::selection::{HistoryFilter, HistoryPoint};
 use super::slowdown::{Slowdown, slowdowns};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 
 /// The maximum number of nodes in a chart. More lines would be hard to distinguish.
 const NODES_MAX: usize = 6;
@@ -39,7 +39,7 @@ impl History {
     pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &HistoryFilter) -> Self {
         let all = || rollups.iter().flat_map(Rollup::names);
         let selected: BTreeSet<_> =
-            all().filter(|it| selection.admits(*it)).map(|it| it.0).collect();
+            all().filter(|it| selection.admits(*it)).map(|it| it.0).collect_ordered();
         let mut marks: Vec<_> = rollups.iter().flat_map(|it| it.marks.clone()).collect();
         marks.order_by_key(|mark| mark.at_ms);
         for mark in marks.iter_mut().filter(|it| it.kind == MarkKind::Job) {
@@ -52,8 +52,8 @@ impl History {
             nodes: slowest_nodes(rollups, &selected),
             marks,
             slowdowns: slowdowns(rollups, |handler| selected.contains(handler)),
-            queues: all().map(|it| it.1.into()).collect(),
-            handlers: all().map(|it| it.0.into()).collect(),
+            queues: all().map(|it| it.1.into()).collect_ordered(),
+            handlers: all().map(|it| it.0.into()).collect_ordered(),
             by_handler: by_handler(rollups, selection.queue.clone()),
         }
     }

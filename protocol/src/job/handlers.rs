@@ -11,6 +11,7 @@ use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 use crate::job::defaults::HandlerDefaults;
 use crate::job::queue::{HandlerQueue, QueueSet, queue_name};
+use crate::sort::CollectOrdered;
 
 /// The maximum number of handlers on one node. A claim has to check the jobs of each handler.
 /// Gossip is unaffected, because it carries only a digest.
@@ -56,7 +57,7 @@ impl HandlerSet {
     /// # Errors
     /// Returns [`TooManyHandlers`] if there are more than [`HANDLERS_MAX`].
     pub fn new(names: impl IntoIterator<Item = HandlerName>) -> Result<Self, TooManyHandlers> {
-        let names: BTreeSet<HandlerName> = names.into_iter().collect();
+        let names: BTreeSet<HandlerName> = names.into_iter().collect_ordered();
         if names.len() > HANDLERS_MAX {
             return Err(TooManyHandlers(names.len()));
         }
@@ -76,7 +77,7 @@ impl HandlerSet {
     /// Returns the handlers for which `is_wanted` holds, in the same queues.
     #[must_use]
     pub fn only(&self, is_wanted: impl Fn(&HandlerName) -> bool) -> Self {
-        let names = self.names.iter().filter(|name| is_wanted(name)).cloned().collect();
+        let names = self.names.iter().filter(|name| is_wanted(name)).cloned().collect_ordered();
         Self { digest: digest_of(&names, &self.queues), names: names.into(), ..self.clone() }
     }
 

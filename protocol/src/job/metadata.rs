@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NameError, check_name};
+use crate::sort::CollectOrdered;
 
 /// The maximum total size of the keys and values of a job's metadata, in bytes. The metadata is
 /// copied to every child job.
@@ -55,7 +56,7 @@ impl Metadata {
         entries: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, MetadataError> {
         let entries = entries.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
-        BTreeMap::from_iter(entries).try_into()
+        entries.into_iter().collect_ordered::<BTreeMap<_, _>>().try_into()
     }
 
     /// Serializes the metadata as the JSON object that is stored.

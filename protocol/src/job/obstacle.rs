@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{HandlerName, QueueName, Tenant};
 
 /// Why a node does not start a job, even if a slot is free.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
     /// The node is shutting down.

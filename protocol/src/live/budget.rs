@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::effect::SubjectUpdate;
 use super::frame::LivePayload;
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// The maximum size of the unread updates of one node or client. A small container can hold it.
@@ -37,7 +38,7 @@ impl UnreadBudget {
             .iter()
             .enumerate()
             .map(|(index, &(since, bytes))| ((since, index), bytes))
-            .collect();
+            .collect_ordered();
         let mut evicted = Vec::new();
         while self.0 > UNREAD_BYTES_KEPT
             && let Some(((_, index), bytes)) = by_age.pop_first()

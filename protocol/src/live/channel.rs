@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::{TERM, TICK, WINDOW_BYTES};
 use super::effect::{Effect, Effects};
 use super::frame::{FrameReceipt, HubFrame, LivePayload, NumberedFrame};
@@ -128,7 +130,7 @@ pub(super) struct PeerChannel {
     handled: Option<FrameReceipt>,
     /// For each subject, the frame number of an `Unsubscribe` that the peer is not yet known to
     /// have handled.
-    unsubscribed: BTreeMap<Subject, u64>,
+    unsubscribed: IndexMap<Subject, u64>,
     active_at: Instant,
 }
 
@@ -140,7 +142,7 @@ impl PeerChannel {
             outgoing: Outgoing::default(),
             incoming: Vec::new(),
             handled: None,
-            unsubscribed: BTreeMap::new(),
+            unsubscribed: IndexMap::new(),
             active_at: now,
         }
     }

@@ -11,6 +11,7 @@ use super::directory::PeerListing;
 use super::effect::{Effect, Effects};
 use super::frame::HubFrame;
 use crate::id::{Generation, NodeId};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// The base of the numbers in the `Probe` frames that a stopping hub sends. An ordinary probe
@@ -48,7 +49,7 @@ impl Closing {
             flushed: BTreeSet::new(),
             awaited: BTreeMap::new(),
             last_probe: FINAL_PROBES,
-            clients: clients.into_iter().map(|it| (it, Vec::new())).collect(),
+            clients: clients.into_iter().map(|it| (it, Vec::new())).collect_ordered(),
         }
     }
 

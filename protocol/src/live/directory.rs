@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::{RENEW_EVERY, TERM};
 use super::effect::{Effect, Effects};
 use crate::id::{Generation, NodeId};
@@ -39,7 +41,7 @@ pub(super) struct Directory {
     greeters: BTreeMap<NodeId, Generation>,
     /// The nodes that have sent a `Goodbye`, each with its generation and the time at which its
     /// entry expires.
-    departed: BTreeMap<NodeId, (Generation, Instant)>,
+    departed: IndexMap<NodeId, (Generation, Instant)>,
     requested_at: Option<Instant>,
     is_listing: bool,
     has_failed: bool,

@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::{FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
 use super::effect::{Effect, Effects, SubjectUpdate};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// How long a new subscription waits for every node to confirm it. It is long enough for a poll
@@ -34,9 +37,9 @@ struct Starting {
 #[derive(Debug, Default)]
 pub(super) struct Interests {
     subjects: BTreeMap<Subject, BTreeMap<NodeId, ReceiveState>>,
-    starting: BTreeMap<Subject, Starting>,
+    starting: IndexMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
-    peers: BTreeMap<NodeId, (Generation, Instant)>,
+    peers: IndexMap<NodeId, (Generation, Instant)>,
     /// The nodes that failed to confirm a subscription in time, and have sent nothing since. New
     /// subscriptions do not wait for these nodes.
     unresponsive: BTreeSet<NodeId>,
@@ -90,7 +93,7 @@ impl Interests {
 
     pub(super) fn remove(&mut self, subject: &Subject, effects: &mut Effects) {
         self.subjects.remove(subject);
-        if self.starting.remove(subject).is_none_or(|it| it.awaited.is_some()) {
+        if self.starting.swap_remove(subject).is_none_or(|it| it.awaited.is_some()) {
             for node in self.peers.keys() {
                 effects
                     .push_back(Effect::Send(node.clone(), HubFrame::Unsubscribe(subject.clone())));
@@ -108,7 +111,7 @@ impl Interests {
         let ended = self.peers.iter().filter(|(node, it)| live.get(*node) != Some(&it.0));
         let ended: Vec<_> = ended.map(|(node, _)| node.clone()).collect();
         for node in ended {
-            self.peers.remove(&node);
+            self.peers.swap_remove(&node);
             let is_gone = !live.contains_key(&node);
             self.end_generation(&node, is_gone);
             self.unresponsive.remove(&node);
@@ -116,8 +119,12 @@ impl Interests {
         }
         let mut new = Vec::new();
         for (subject, starting) in self.starting.iter_mut().filter(|(_, it)| it.awaited.is_none()) {
-            starting.awaited =
-                Some(live.keys().filter(|it| !self.unresponsive.contains(*it)).cloned().collect());
+            starting.awaited = Some(
+                live.keys()
+                    .filter(|it| !self.unresponsive.contains(*it))
+                    .cloned()
+                    .collect_ordered(),
+            );
             new.push(subject.clone());
         }
         for (node, generation) in live {
@@ -143,7 +150,7 @@ impl Interests {
     /// Reports a gap in the messages of a node that has left or restarted, unless that node has
     /// sent its final position.
     fn end_generation(&mut self, node: &NodeId, is_gone: bool) {
-        for (subject, nodes) in self.subjects.iter_mut() {
+        for (subject, nodes) in &mut self.subjects {
             let is_whole = nodes.get_mut(node).is_some_and(|it| std::mem::take(&mut it.is_last));
             // Keep the position of a restarted node, because that position might already come from
             // the new process.
@@ -173,7 +180,7 @@ impl Interests {
     /// Forgets the positions of a node that has been silent for too long, and reports a gap,
     /// because its last messages may be lost.
     fn forget_if_silent(&mut self, now: Instant, node: &NodeId) {
-        for (subject, nodes) in self.subjects.iter_mut() {
+        for (subject, nodes) in &mut self.subjects {
             if nodes.get(node).is_some_and(|it| it.heard_at + TERM <= now) {
                 nodes.remove(node);
                 if !self.starting.contains_key(subject) {
@@ -244,7 +251,7 @@ impl Interests {
             if awaited.is_some_and(|it| it.remove(node) && it.is_empty())
                 && (self.knows_all_nodes || !subject.is_transient())
             {
-                self.starting.remove(&subject);
+                self.starting.swap_remove(&subject);
                 self.updates.push_back(reset(&subject, 0));
             }
             return;

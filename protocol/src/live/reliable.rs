@@ -1,6 +1,6 @@
 //! [`ReliableHub`], which passes a hub's frames through a channel for each peer.
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use super::bounds::TICK;
 use super::channel::PeerChannel;
@@ -13,7 +13,7 @@ use crate::time::Instant;
 
 #[derive(Debug)]
 struct PeerChannels {
-    by_peer: BTreeMap<NodeId, PeerChannel>,
+    by_peer: IndexMap<NodeId, PeerChannel>,
     last_sequence: u64,
 }
 
@@ -38,7 +38,7 @@ pub struct ReliableHub {
 impl ReliableHub {
     /// Creates a hub. `random` distinguishes its frames from those of an earlier process.
     pub fn new(random: u64) -> Self {
-        let channels = PeerChannels { by_peer: BTreeMap::new(), last_sequence: random };
+        let channels = PeerChannels { by_peer: IndexMap::new(), last_sequence: random };
         Self { hub: Hub::new(random), channels, tick_at: None, effects: Effects::new() }
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use indexmap::{IndexMap, IndexSet};
+
 use super::bounds::{
     FRAME_ITEMS_MAX, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
 };
@@ -9,6 +11,7 @@ use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload, MessagePosition, batches};
 use super::subject::Subject;
 use crate::id::{NodeId, Tenant};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -36,7 +39,7 @@ struct PeerWindow {
     is_behind: bool,
     /// For each unconfirmed frame: `sent_bytes` after it, its tenant and its size.
     frames: VecDeque<(u64, Option<Tenant>, u64)>,
-    unconfirmed_bytes: BTreeMap<Option<Tenant>, u64>,
+    unconfirmed_bytes: IndexMap<Option<Tenant>, u64>,
 }
 
 impl PeerWindow {
@@ -106,12 +109,12 @@ struct FirstMessages {
 #[derive(Debug)]
 pub(super) struct RemoteSubscribers {
     subjects: BTreeMap<Subject, BTreeMap<NodeId, PeerSubscription>>,
-    peers: BTreeMap<NodeId, PeerWindow>,
+    peers: IndexMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
     /// The hashes of the topics with published messages that are not buffered. A peer that
     /// subscribes to such a topic may have missed messages.
-    used: BTreeSet<u16>,
+    used: IndexSet<u16>,
     first_messages: Option<FirstMessages>,
     /// Whether the node is stopping, so that all positions are final.
     pub(super) is_closing: bool,
@@ -122,10 +125,10 @@ impl RemoteSubscribers {
     pub(super) fn new(random: u64) -> Self {
         Self {
             subjects: BTreeMap::new(),
-            peers: BTreeMap::new(),
+            peers: IndexMap::new(),
             last_registration: random,
             sweep_at: Instant::ZERO,
-            used: BTreeSet::new(),
+            used: IndexSet::new(),
             first_messages: None,
             is_closing: false,
             dropped: 0,
@@ -233,7 +236,7 @@ impl RemoteSubscribers {
 
     pub(super) fn transient_subscribers(&self) -> BTreeSet<NodeId> {
         let subjects = self.subjects.iter().take_while(|(it, _)| it.is_transient());
-        subjects.flat_map(|(_, it)| it.keys().cloned()).collect()
+        subjects.flat_map(|(_, it)| it.keys().cloned()).collect_ordered()
     }
 
     pub(super) fn remove_all(&mut self, node: &NodeId, effects: &mut Effects) {

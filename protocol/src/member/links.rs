@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::handlers::HandlersDigest;
+use crate::sort::CollectOrdered;
 
 /// Why a live node is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ impl Links {
 
 impl FromIterator<(NodeId, Unlinked)> for Links {
     fn from_iter<I: IntoIterator<Item = (NodeId, Unlinked)>>(nodes: I) -> Self {
-        Self(nodes.into_iter().collect())
+        Self(nodes.into_iter().collect_ordered())
     }
 }
 

@@ -9,6 +9,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::bounds::TAGS_BYTES_MAX;
+use crate::sort::CollectOrdered;
 
 /// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
 /// clone.
@@ -60,7 +61,7 @@ impl Tags {
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagsError> {
         let tags = tags.into_iter().map(|(key, value)| (key.into().into(), value.into().into()));
-        Self::of(BTreeMap::from_iter(tags))
+        Self::of(tags.into_iter().collect_ordered::<BTreeMap<_, _>>())
     }
 
     fn of(tags: BTreeMap<Box<str>, Box<str>>) -> Result<Self, TagsError> {

@@ -20,9 +20,11 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use self::composer::{Composer, Outgoing, Piggyback};
 pub use self::effect::{DetectorCounters, Effect, Input};
@@ -106,7 +108,7 @@ pub struct Detector {
     accused: BTreeSet<NodeId>,
     /// The members that have notified this node of an accusation against this node. They have not
     /// been sent the refutation yet.
-    informants: BTreeMap<NodeId, SocketAddr>,
+    informants: IndexMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
     silence: MissedPings,
@@ -138,7 +140,7 @@ impl Detector {
             relays: IndirectProbes::default(),
             suspicions: Suspicions::default(),
             accused: BTreeSet::new(),
-            informants: BTreeMap::new(),
+            informants: IndexMap::new(),
             health: Health::default(),
             isolation: Isolation::default(),
             silence: MissedPings::default(),

@@ -3,8 +3,9 @@
 //! One successful state exchange merges two groups of members completely, so a few dials are enough
 //! each time the store lists its leases.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use indexmap::IndexMap;
 
 use crate::bounds::LEASES_MAX;
 use crate::id::Owner;
@@ -21,7 +22,7 @@ const DISCOVERY_DIALS_MAX: usize = 3;
 /// The nodes that the store last listed but gossip has not discovered. Each has the time of its
 /// next dial, and the number of dials so far.
 #[derive(Debug, Default)]
-pub(crate) struct Discovery(BTreeMap<Owner, (Instant, u32)>);
+pub(crate) struct Discovery(IndexMap<Owner, (Instant, u32)>);
 
 impl Discovery {
     /// Returns the addresses to dial now, starting with the peers that were dialled least often.

@@ -6,7 +6,9 @@
 //! cannot delay a refutation. The reserved space grows if the next such update is larger.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
 
 use crate::id::NodeId;
 use crate::member::Member;
@@ -26,7 +28,7 @@ pub fn send_limit(multiplier: u32, members: usize) -> u32 {
 /// an older one.
 #[derive(Debug, Default)]
 pub struct GossipQueue {
-    items: BTreeMap<NodeId, QueuedUpdate>,
+    items: IndexMap<NodeId, QueuedUpdate>,
     order: BTreeSet<SendOrder>,
     stamp: u64,
 }
@@ -66,7 +68,7 @@ impl GossipQueue {
 
     /// Removes the queued update about `id`.
     pub fn forget(&mut self, id: &NodeId) {
-        if let Some(old) = self.items.remove(id) {
+        if let Some(old) = self.items.swap_remove(id) {
             self.order.remove(&old.rank);
         }
     }
@@ -85,7 +87,7 @@ impl GossipQueue {
         self.order.remove(&rank);
         let rank = SendOrder { sends: rank.sends + 1, ..rank };
         if rank.sends >= limit {
-            self.items.remove(&rank.id);
+            self.items.swap_remove(&rank.id);
         } else if let Some(item) = self.items.get_mut(&rank.id) {
             item.rank = rank.clone();
             self.order.insert(rank);

@@ -19,9 +19,11 @@ mod effect;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 pub use self::effect::{DialError, Effect, Input, MemberCounters, Target};
 use super::bounds::{ADMISSION_WAIT, SEEDS_MAX};
@@ -90,7 +92,7 @@ pub struct Members {
     /// The member that admitted this node, kept until the first state exchange.
     admitted_by: Option<NodeId>,
     redials: Redials,
-    dials: BTreeMap<u64, PendingDial>,
+    dials: IndexMap<u64, PendingDial>,
     next_dial: u64,
     changed: ChangedRecords,
     counters: MemberCounters,
@@ -166,7 +168,7 @@ impl Members {
             syncs: Syncs::new(&config),
             admitted_by: None,
             redials: Redials::new(&config),
-            dials: BTreeMap::new(),
+            dials: IndexMap::new(),
             next_dial: 0,
             changed: ChangedRecords::default(),
             counters: MemberCounters::default(),
@@ -347,7 +349,7 @@ impl Members {
         id: u64,
         result: Result<(Sender, GossipResponse), DialError>,
     ) {
-        let Some(dial) = self.dials.remove(&id) else { return };
+        let Some(dial) = self.dials.swap_remove(&id) else { return };
         self.finish_dial(now, dial.purpose, result);
     }
 

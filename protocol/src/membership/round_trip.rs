@@ -4,8 +4,9 @@
 //! its bounds. Source: Paxson, Allman, Chu, Sargent, *Computing TCP's Retransmission Timer* (RFC
 //! 6298).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::activity::Histogram;
 use crate::id::NodeId;
@@ -44,7 +45,7 @@ impl RoundTrip {
 /// Round-trip estimates for each member that has answered, and for all members combined.
 #[derive(Clone, Debug, Default)]
 pub struct RoundTrips {
-    by_id: BTreeMap<NodeId, RoundTrip>,
+    by_id: IndexMap<NodeId, RoundTrip>,
     of_all: Option<RoundTrip>,
     measured: Histogram,
 }
@@ -61,7 +62,7 @@ impl RoundTrips {
     }
 
     pub(crate) fn forget(&mut self, id: &NodeId) {
-        self.by_id.remove(id);
+        self.by_id.swap_remove(id);
     }
 
     /// Returns how long to wait for a reply from `id`. Uses the combined estimate if `id` has no

@@ -1,7 +1,9 @@
 //! Computes suspicion timeouts and keeps the timers of active suspicions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::bounds::ACCUSERS_MAX;
 use crate::id::{Generation, Incarnation, NodeId};
@@ -69,7 +71,7 @@ impl Timing {
 /// The active suspicions and their deadlines.
 #[derive(Debug, Default)]
 pub struct Suspicions {
-    by_id: BTreeMap<NodeId, Suspicion>,
+    by_id: IndexMap<NodeId, Suspicion>,
     by_deadline: BTreeSet<(Instant, NodeId)>,
     /// The time at which the next timer would start if all starts were evenly spaced.
     next_start: Instant,
@@ -121,7 +123,7 @@ impl Suspicions {
 
     /// Cancels the timer for `id`.
     pub fn stop(&mut self, id: &NodeId) {
-        if let Some(old) = self.by_id.remove(id) {
+        if let Some(old) = self.by_id.swap_remove(id) {
             self.by_deadline.remove(&(old.deadline, id.clone()));
         }
     }
@@ -139,7 +141,7 @@ impl Suspicions {
             let suspicion = self.by_id.get_mut(&id)?;
             let lasts = timing.lasts(suspicion.confirmations);
             if suspicion.since + lasts <= now {
-                return self.by_id.remove(&id).map(|suspicion| (id, suspicion));
+                return self.by_id.swap_remove(&id).map(|suspicion| (id, suspicion));
             }
             suspicion.deadline = suspicion.since + lasts;
             self.by_deadline.insert((suspicion.deadline, id));
@@ -151,7 +153,7 @@ impl Suspicions {
     /// against the suspects.
     pub fn postpone(&mut self, by: Duration) {
         self.by_deadline.clear();
-        for (id, suspicion) in self.by_id.iter_mut() {
+        for (id, suspicion) in &mut self.by_id {
             suspicion.since = suspicion.since + by;
             suspicion.deadline = suspicion.deadline + by;
             self.by_deadline.insert((suspicion.deadline, id.clone()));

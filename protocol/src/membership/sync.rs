@@ -1,9 +1,11 @@
 //! Schedules full state exchanges with seeds, random members, and dead members, which may only have
 //! been partitioned.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::SEEDS_MAX;
 use crate::id::NodeId;
@@ -261,7 +263,7 @@ impl Seeds {
 pub(crate) struct Redials {
     period: Duration,
     backoff_max: Duration,
-    by_id: BTreeMap<NodeId, (Option<Instant>, u32)>,
+    by_id: IndexMap<NodeId, (Option<Instant>, u32)>,
     by_time: BTreeSet<(Instant, NodeId)>,
     /// The earliest time of the next redial. There is at most one per period, however many members
     /// are dead.
@@ -273,7 +275,7 @@ impl Redials {
         Self {
             period: config.protocol_period,
             backoff_max: config.redial_interval_max,
-            by_id: BTreeMap::new(),
+            by_id: IndexMap::new(),
             by_time: BTreeSet::new(),
             free_at: Instant::ZERO,
         }
@@ -291,7 +293,7 @@ impl Redials {
     }
 
     pub(crate) fn remove(&mut self, id: &NodeId) {
-        if let Some((Some(at), _)) = self.by_id.remove(id) {
+        if let Some((Some(at), _)) = self.by_id.swap_remove(id) {
             self.by_time.remove(&(at, id.clone()));
         }
     }

@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use crate::id::JobId;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
@@ -39,7 +41,7 @@ pub struct PollSchedule {
     active_until: BTreeMap<JobId, Instant>,
     polled_at: Instant,
     pause: Duration,
-    idle: BTreeMap<JobId, LastCheck>,
+    idle: IndexMap<JobId, LastCheck>,
     checked_at: Instant,
 }
 
@@ -47,7 +49,7 @@ impl PollSchedule {
     /// Adds a job, or keeps the job active. Call this method after a poll has found a change or has
     /// failed.
     pub fn activate(&mut self, now: Instant, job: JobId) {
-        self.idle.remove(&job);
+        self.idle.swap_remove(&job);
         self.active_until.insert(job, now + ACTIVE_FOR);
     }
 

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
 use super::count::CensusFindings;
 use super::format::{counted, span};
 use crate::durable::{Holder, type_of};
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::LeaseRow;
 use crate::store::inspect::stuck::StuckCandidate;
 
@@ -17,14 +20,14 @@ const ABSENT_AFTER_MS: u64 = 20_000;
 /// Reports the durable actors whose first queued message failed because their state could not be
 /// read. Adds one attention item per actor type.
 pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]) {
-    let errors: BTreeMap<_, _> = suspects
+    let errors: IndexMap<_, _> = suspects
         .iter()
         .filter(|it| it.stop.is_none())
         .filter_map(|it| it.key.as_ref().zip(it.error.as_ref()))
         .collect();
     findings.unreadable_actors = errors.len() as u64;
     let mut types = BTreeMap::new();
-    for ((tenant, address), error) in errors {
+    for ((tenant, address), error) in errors.into_sorted() {
         types.entry(type_of(address)).or_insert((0, tenant, error)).0 += 1;
     }
     for (name, (actors, tenant, error)) in types.into_iter().take(ITEMS_MAX) {
@@ -52,13 +55,14 @@ pub fn add_singletons(
     findings.attention.extend(items.take(ITEMS_MAX));
     findings.cost_max += Duration::from_micros(100) * singletons.len() as u32;
     let absent = singletons.iter().filter(|(_, holder)| holder.is_absent(leases)).take(ITEMS_MAX);
-    findings.absent = absent.map(|(name, holder)| (name.clone(), (holder.token, now_ms))).collect();
+    findings.absent =
+        absent.map(|(name, holder)| (name.clone(), (holder.token, now_ms))).collect_ordered();
 }
 
 /// Reports the singletons that ran on no node in both this census and the `previous` one, and did
 /// not start in between.
 pub fn add_absent(findings: &mut CensusFindings, previous: &BTreeMap<String, (u64, u64)>) {
-    for (name, (token, since_ms)) in findings.absent.iter_mut() {
+    for (name, (token, since_ms)) in &mut findings.absent {
         let Some(earlier) = previous.get(name).filter(|it| it.0 == *token) else { continue };
         *since_ms = earlier.1.min(*since_ms);
         if findings.counted_ms >= *since_ms + ABSENT_AFTER_MS {

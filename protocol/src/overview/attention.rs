@@ -1,7 +1,6 @@
 //! Decides what needs an operator's attention, and describes it.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
@@ -297,7 +296,7 @@ fn percent(failed_per_s: f64, succeeded_per_s: f64) -> f64 {
 
 /// Reports the queues whose attempts fail wherever they run.
 pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> Vec<Attention> {
-    let mut failures = BTreeMap::<&QueueName, (u64, bool)>::new();
+    let mut failures = IndexMap::<&QueueName, (u64, bool)>::new();
     for rates in nodes.iter().flat_map(|node| &node.queues) {
         let (failed, is_everywhere) = failures.entry(&rates.queue).or_insert((0, true));
         *failed += rates.failed;

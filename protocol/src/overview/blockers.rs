@@ -1,14 +1,16 @@
 //! Finds the waiting jobs that are halted, that no node can run, or that a mesh-wide limit holds back.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use indexmap::{IndexMap, IndexSet};
 
 use super::attention::{Attention, AttentionKind, HALT_REMEDY, HALT_RUNBOOK, ITEMS_MAX, Urgency};
 use super::format::{counted, number, period};
 use super::sum::{Evidence, JobEstimate};
 use crate::id::{HandlerName, QueueName};
 use crate::job::handlers::HandlerSet;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusPart, JobTally};
 use crate::store::jobs::queues::{HandlerQueue, unless_default};
@@ -51,8 +53,8 @@ impl GateBacklog {
 pub(super) struct Blockers<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
-    paused: BTreeSet<&'a QueueName>,
-    is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
+    paused: IndexSet<&'a QueueName>,
+    is_served: IndexMap<(&'a HandlerName, &'a QueueName), bool>,
     /// For each unserved handler and queue, the number of waiting jobs, and whether any of them is
     /// due.
     unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
@@ -163,7 +165,7 @@ impl<'a> Blockers<'a> {
     }
 
     fn limits(&self) -> Vec<(u64, Attention)> {
-        let mut reached = BTreeMap::<&LimitTarget, Vec<_>>::new();
+        let mut reached = IndexMap::<&LimitTarget, Vec<_>>::new();
         for (&(scope, name), (limit, gate)) in &self.gates {
             if let (Some(what), Some(target)) =
                 (gate.reached(*limit), self.rules.target(scope, name))
@@ -192,6 +194,6 @@ impl<'a> Blockers<'a> {
             };
             Some((jobs, item))
         };
-        reached.into_iter().filter_map(item).collect()
+        reached.into_sorted().into_iter().filter_map(item).collect()
     }
 }

@@ -11,7 +11,7 @@ use super::count::CensusFindings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{HandlerTable, Rollup};
 use crate::id::{JobId, QueueName};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::inspect::census::{CensusRow, ClaimCensus};
 
 /// The maximum number of queues in a census. This keeps the stored census to about 200 KB.
@@ -129,7 +129,7 @@ fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
         (!is_held, is_idle(row), !previous.contains(&row.queue))
     });
     let labels = rows.into_iter().take(LABELS_MAX).map(|row| row.queue.clone());
-    labels.collect::<BTreeSet<_>>().into_iter().collect()
+    labels.collect_ordered::<BTreeSet<_>>().into_iter().collect()
 }
 
 impl Census {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::attention::{self, Attention, ITEMS_MAX};
@@ -13,7 +14,7 @@ use super::stalls::stalled_queues;
 use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
@@ -87,7 +88,7 @@ pub struct Viewpoint {
     pub node: Option<NodeId>,
     /// The state of each known member, with its generation if available. Unlinked nodes are
     /// omitted, because gossip is wrong about them.
-    pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
+    pub members: IndexMap<NodeId, (MemberState, Option<Generation>)>,
     /// How long the node's lease renewals have gone unanswered. This gives the start time of a
     /// store outage, even if no overview was requested when the outage began.
     pub unanswered_ms: u64,
@@ -158,8 +159,8 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         links: None,
         unlinked: Vec::new(),
     });
-    let by_name: BTreeMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
-    by_name.into_values().collect()
+    let by_name: IndexMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
+    by_name.into_sorted().into_values().collect()
 }
 
 /// Returns the queues in `counted`, updated with their current pause status and the rates that the
@@ -171,7 +172,8 @@ pub fn queues(
     adds_queues: bool,
 ) -> Vec<QueueOverview> {
     let unpaused = |row: &QueueOverview| QueueOverview { paused_ms: None, ..row.clone() };
-    let mut rows: BTreeMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
+    let mut rows: BTreeMap<_, _> =
+        counted.iter().map(|row| (&row.queue, unpaused(row))).collect_ordered();
     let rates = || reports.iter().flat_map(|node| &node.queues);
     let named = paused.iter().map(|(queue, _)| queue).chain(rates().map(|it| &it.queue));
     for queue in named.filter(|_| adds_queues) {
@@ -222,7 +224,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.extend(census.attention.iter().cloned());
     items.extend(stalled_queues(census, reports, &items));
     items.order_by_key(|item| (item.severity, item.kind));
-    let mut listed = BTreeMap::new();
+    let mut listed = IndexMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
     for item in &mut items {
         let subject = item.subject();
@@ -252,5 +254,9 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
 
 /// Returns when each attention item of `overview` began, keyed by `Attention::subject`.
 pub fn onsets(overview: &Overview) -> BTreeMap<String, u64> {
-    overview.attention.iter().filter_map(|item| Some((item.subject(), item.since_ms?))).collect()
+    overview
+        .attention
+        .iter()
+        .filter_map(|item| Some((item.subject(), item.since_ms?)))
+        .collect_ordered()
 }

@@ -9,6 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::attention::Attention;
 use super::blockers::Blockers;
 use super::figures::{QueueOverview, Workload};
@@ -17,6 +19,7 @@ use super::sum::{Evidence, JobEstimate};
 use crate::history::HandlerTable;
 use crate::id::QueueName;
 use crate::job::handlers::HandlerSet;
+use crate::sort::CollectOrdered;
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
 use crate::store::limits::rules::LimitScope;
@@ -106,7 +109,9 @@ pub struct Count {
 impl Count {
     /// Begins a census of `lanes`.
     pub fn new(budget: CensusBudget, basis: CensusBasis, lanes: Vec<Lane>) -> Self {
-        let mut open = BTreeSet::from([(CensusPart::Held, None), (CensusPart::Dead, None)]);
+        let mut open = [(CensusPart::Held, None), (CensusPart::Dead, None)]
+            .into_iter()
+            .collect_ordered::<BTreeSet<_>>();
         for lane in &lanes {
             let later =
                 [CensusPart::Overdue, CensusPart::Parked, CensusPart::Distant, CensusPart::Later];
@@ -119,7 +124,7 @@ impl Count {
             by_tenant: basis.rules.iter().any(|rule| rule.target.scope == LimitScope::Tenant),
             basis,
             lookups: lanes.len() + open.len(),
-            lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect(),
+            lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect_ordered(),
             read: BTreeMap::new(),
             open,
             depth: Some(0),
@@ -203,7 +208,7 @@ impl Count {
         }
         let lanes = scan.lanes.iter().map(|lane| Some(lane.id));
         let lanes = lanes.chain((!scan.part.has_lanes()).then_some(None));
-        let mut read: BTreeMap<_, _> = lanes.map(|id| ((scan.part, id), Vec::new())).collect();
+        let mut read: IndexMap<_, _> = lanes.map(|id| ((scan.part, id), Vec::new())).collect();
         for tally in tallies {
             read.entry(range_of(scan.part, tally.lane)).or_default().push(tally);
         }
@@ -296,7 +301,7 @@ impl Count {
     ) -> CensusFindings {
         let mut blockers = Blockers::new(&self.basis.rules, sets, paused);
         let mut sums = BTreeMap::<(QueueName, JobStatus), JobEstimate>::new();
-        let mut halted = BTreeMap::<QueueName, JobEstimate>::new();
+        let mut halted = IndexMap::<QueueName, JobEstimate>::new();
         for (evidence, tally) in self.evidence() {
             if tally.is_halted() {
                 halted.entry(tally.queue.clone()).or_default().add(evidence, tally.jobs);
@@ -311,7 +316,7 @@ impl Count {
         let names = names.chain(paused.iter().map(|(queue, _)| queue));
         let names = names.chain(sums.keys().map(|(queue, _)| queue));
         let mut queues: BTreeMap<_, _> =
-            names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect();
+            names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect_ordered();
         self.mark_estimates(&mut queues);
         for tally in self.evidence().map(|(_, tally)| tally).chain(&self.fronts) {
             if let (JobStatus::Due, Some(row)) = (tally.status, queues.get_mut(&tally.queue)) {
@@ -319,10 +324,10 @@ impl Count {
                 row.oldest_due_age_ms = row.oldest_due_age_ms.max(age_ms);
             }
         }
-        let paused: BTreeMap<_, _> = paused.iter().cloned().collect();
+        let paused: IndexMap<_, _> = paused.iter().cloned().collect();
         let per_s = |jobs: u64| jobs as f64 * 1_000.0 / RATE_WINDOW_MS as f64;
         let mut totals = Workload::default();
-        for (name, row) in queues.iter_mut() {
+        for (name, row) in &mut queues {
             for status in Workload::STATUSES {
                 let jobs = sums.get(&(name.clone(), status)).map_or(0, |sum| sum.jobs());
                 row.jobs.add(status, jobs, false);

@@ -13,6 +13,8 @@
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::RangeInclusive;
 
+use crate::sort::CollectOrdered;
+
 /// The period over which the rate of new jobs is averaged, like the rates that nodes report.
 pub const RATE_WINDOW_MS: u64 = 60_000;
 
@@ -54,7 +56,7 @@ pub fn cells(all: &RangeInclusive<u64>, spans: &[RangeInclusive<u64>], max: usiz
         let (from, to) = clip(start, bits);
         (from + scatter(start ^ u64::from(bits) << 57) % (to - from + 1), to - from + 1)
     };
-    heap.into_iter().map(cell).collect()
+    heap.into_iter().map(cell).collect_ordered()
 }
 
 /// Hashes a cell, so that the sample does not correlate with a periodic pattern in the jobs.

@@ -9,6 +9,7 @@ use super::figures::QueueOverview;
 use super::format::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
+use crate::sort::CollectOrdered;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// How long a job must be stalled to count as stuck. The next census then reports it within a
@@ -43,7 +44,7 @@ pub fn backlogs(
         (row.queue.clone(), since_ms)
     };
     let due = queues.iter().filter(|row| row.oldest_due_age_ms.is_some());
-    due.filter(|row| !items.iter().any(|it| explains(it, row))).map(backlog).collect()
+    due.filter(|row| !items.iter().any(|it| explains(it, row))).map(backlog).collect_ordered()
 }
 
 fn seen_since(census: &Census, row: &QueueOverview) -> Option<u64> {

@@ -4,8 +4,10 @@
 //! [`requests`] lists candidate jobs from the front of each index. Only a few per lane are then
 //! read in full, so the cost is independent of the number of stuck jobs and sleeping flows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::{IndexMap, IndexSet};
 
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::count::{CensusBudget, CensusFindings};
@@ -13,7 +15,7 @@ use super::stalls::STUCK_AFTER_MS;
 use crate::durable::type_of;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 use crate::store::inspect::census::{LANES_MAX, Lane};
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::inspect::waits::WaitReason;
@@ -71,7 +73,7 @@ pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {
 
 /// Returns up to `max` of `jobs`, taken round-robin from their lanes.
 fn evenly<'a>(jobs: impl Iterator<Item = &'a StuckCandidate>, max: usize) -> Vec<JobId> {
-    let (mut lane_counts, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
+    let (mut lane_counts, mut ranked) = (IndexMap::<i64, usize>::new(), Vec::new());
     for it in jobs {
         let rank = lane_counts.entry(it.lane).or_default();
         *rank += 1;
@@ -101,19 +103,21 @@ pub fn failing(suspects: &[StuckCandidate]) -> Vec<JobId> {
 pub fn stopped(suspects: &[StuckCandidate]) -> Vec<(JobId, StuckReason)> {
     let mut chosen = Vec::new();
     for stop in [StuckReason::Halted, StuckReason::DeadCompensation] {
-        let mut lanes = BTreeMap::<i64, JobId>::new();
+        let mut lanes = IndexMap::<i64, JobId>::new();
         for it in suspects.iter().filter(|it| it.stop == Some(stop)) {
             let newest = lanes.entry(it.lane).or_insert(it.job);
             *newest = it.job.max(*newest);
         }
-        chosen.extend(lanes.into_values().take(STOPPED_READ_MAX).map(|job| (job, stop)));
+        chosen.extend(
+            lanes.into_sorted().into_values().take(STOPPED_READ_MAX).map(|job| (job, stop)),
+        );
     }
     chosen
 }
 
 /// Chooses one waiting job of each serial key.
 pub fn behind(suspects: &[StuckCandidate]) -> Vec<JobId> {
-    let mut keys = BTreeSet::new();
+    let mut keys = IndexSet::new();
     evenly(suspects.iter().filter(|it| it.is_behind && keys.insert(it.key.clone())), KEYS_READ_MAX)
 }
 
@@ -122,8 +126,8 @@ pub fn behind(suspects: &[StuckCandidate]) -> Vec<JobId> {
 pub fn fronts(waits: Vec<(JobId, Vec<WaitReason>)>) -> Vec<JobId> {
     let front =
         |wait: WaitReason| if let WaitReason::SerialKey { job } = wait { Some(job) } else { None };
-    let fronts: BTreeSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
-    fronts.into_iter().collect()
+    let fronts: IndexSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
+    fronts.into_sorted().into_iter().collect()
 }
 
 /// Adds an item, unless one with the same kind, handler and queue already exists.

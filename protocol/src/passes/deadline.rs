@@ -6,8 +6,9 @@
 //! worker. The process checks its workers at a fixed interval, and treats a long gap between two
 //! checks as a pause: it was stopped or frozen, or the machine was suspended.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::PASS_WATCH_EVERY;
 use super::ids::WorkerIndex;
@@ -70,13 +71,13 @@ pub struct RunClock {
     /// towards deadlines.
     paused: Duration,
     /// The deadline of each worker after its last check.
-    checked: BTreeMap<WorkerIndex, Deadline>,
+    checked: IndexMap<WorkerIndex, Deadline>,
 }
 
 impl RunClock {
     /// Creates a clock for a process whose workers start after `now`.
     pub fn new(now: Instant) -> Self {
-        Self { previous: now, now, paused: Duration::ZERO, checked: BTreeMap::new() }
+        Self { previous: now, now, paused: Duration::ZERO, checked: IndexMap::new() }
     }
 
     /// Starts a round of checks. Call this every [`PASS_WATCH_EVERY`].

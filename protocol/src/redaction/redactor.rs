@@ -1,8 +1,9 @@
 //! Applies the redaction rules to each form in which users' data is stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -13,13 +14,14 @@ use crate::job::Recorded;
 use crate::job::encoding::MailKind;
 use crate::job::metadata::Metadata;
 use crate::options::EnqueueOptions;
+use crate::sort::CollectOrdered;
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::search::before_quotes;
 use crate::store::jobs::attempts::AttemptRecord;
 
 /// The handler of each known child of a flow, by the step that started it.
-pub type ChildHandlers = BTreeMap<MailSource, Vec<HandlerName>>;
+pub type ChildHandlers = IndexMap<MailSource, Vec<HandlerName>>;
 
 /// A record that can hide the users' data in it. Implement it with [`classify!`](crate::classify).
 pub trait Redact {
@@ -185,9 +187,9 @@ impl Redactor<'_> {
         let Arrival { source, values } = serde_json::from_str(json).ok()?;
         let owners: BTreeSet<_> = match children.get(&source) {
             Some(all) if all.len() == values.len() => {
-                all.iter().map(|it| Some(it.as_str())).collect()
+                all.iter().map(|it| Some(it.as_str())).collect_ordered()
             }
-            _ => BTreeSet::from([None]),
+            _ => [None].into_iter().collect_ordered(),
         };
         let redacted = |value: &RawValue| -> Arc<str> {
             let Ok(mut outcome) = read_outcome(value.get()) else { return hidden_json().into() };

@@ -23,6 +23,7 @@ use self::route::as_body;
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
 use crate::id::{JobId, NodeId};
 use crate::machine::Machine;
+use crate::sort::CollectOrdered;
 use crate::store::StoreResult;
 use crate::store::nodes::relay::{
     STORED_PARCEL_OVERHEAD, SendHints, StoredParcel, SwapParcels, batch_len,
@@ -170,7 +171,7 @@ impl StoreRoute {
         let outgoing: Vec<_> = self.outbox.drain(..count).collect();
         self.outbox_bytes -=
             outgoing.iter().map(|it| it.1.len() + STORED_PARCEL_OVERHEAD).sum::<usize>();
-        self.swapping = Some(outgoing.iter().map(|it| it.0.clone()).collect());
+        self.swapping = Some(outgoing.iter().map(|it| it.0.clone()).collect_ordered());
         (self.is_expecting, self.polled_at) = (false, now);
         let (node, first) = (self.me.clone(), self.next_number);
         self.next_number += count as i64;

@@ -1,8 +1,10 @@
 //! Sums a node's attempts over the last minute, and decides when its report is written.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
+
+use indexmap::{IndexMap, IndexSet};
 
 use super::{
     AttemptCounts, LastError, MOVING_WINDOW, NodeReport, RATE_WINDOW, REPORT_EVERY,
@@ -12,7 +14,7 @@ use super::{
 use crate::id::{Generation, NodeId, QueueName};
 use crate::job::obstacle::Exclusion;
 use crate::job::queue::queue_name;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 use crate::time::{Instant, micros};
 use crate::wire::survey::JobScope;
 
@@ -139,9 +141,10 @@ impl Reporter {
 
     fn moving_queues(&self, now: Instant) -> Option<Vec<QueueName>> {
         let recent = self.periods.iter().filter(|it| now.saturating_since(it.0) <= MOVING_WINDOW);
-        let queues: BTreeSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
+        let queues: IndexSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
         (queues.len() <= REPORT_QUEUES_MAX).then(|| {
             queues
+                .into_sorted()
                 .into_iter()
                 .map(|it| it.clone().unwrap_or_else(QueueName::default_queue))
                 .collect()
@@ -149,11 +152,12 @@ impl Reporter {
     }
 
     fn busiest_queues(&self) -> Vec<(QueueName, AttemptCounts)> {
-        let mut sums = BTreeMap::<&str, AttemptCounts>::new();
+        let mut sums = IndexMap::<&str, AttemptCounts>::new();
         for (queue, counts) in self.periods.iter().flat_map(|(_, attempts)| &attempts.queues) {
             sums.entry(queue_name(queue.as_ref())).or_default().add(*counts);
         }
-        let mut sums: Vec<_> = sums.into_iter().filter(|(_, counts)| counts.sum() > 0).collect();
+        let mut sums: Vec<_> =
+            sums.into_sorted().into_iter().filter(|(_, counts)| counts.sum() > 0).collect();
         sums.order_by_key(|(_, counts)| Reverse(counts.sum()));
         sums.truncate(REPORT_QUEUES_MAX);
         sums.order_by_key(|(queue, _)| *queue);

@@ -20,6 +20,7 @@ use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
+use crate::sort::CollectOrdered;
 use crate::store::{
     NewJob, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
@@ -207,7 +208,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
     fn on_read(&mut self, now: Instant, read: Schedules) {
         self.clock = (read.now_ms, now);
         if self.edition.replace(read.edition) != Some(read.edition) {
-            let keys: BTreeSet<&String> = read.rows.iter().map(|row| &row.key).collect();
+            let keys: BTreeSet<&String> = read.rows.iter().map(|row| &row.key).collect_ordered();
             self.versions.retain(|key, _| keys.contains(key));
             self.cached.retain(|key, _| keys.contains(key));
         }
@@ -250,7 +251,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
     fn declare(&mut self, leased: &BTreeSet<NodeId>) {
         let (me, now_ms) = (&self.me, self.clock.0);
         let is_live = |it: &NodeId| it == me || self.members.contains(it) || leased.contains(it);
-        for (key, own) in self.declared.iter_mut() {
+        for (key, own) in &mut self.declared {
             let stored = self.cached.get(key).map(|it| &it.record);
             let record =
                 ScheduleRecord::declare(stored, &own.definition, me, own.is_new, is_live, now_ms);

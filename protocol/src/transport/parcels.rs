@@ -8,8 +8,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, NodeId};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
@@ -74,7 +77,7 @@ impl ParcelOutbox {
     /// Returns the payloads that have not been completely put into frames. The peer cannot have
     /// received them.
     pub fn into_unsent(self) -> BTreeMap<ParcelService, Vec<Vec<u8>>> {
-        self.queues.into_iter().map(|(service, queue)| (service, queue.into())).collect()
+        self.queues.into_iter().map(|(service, queue)| (service, queue.into())).collect_ordered()
     }
 
     /// Returns whether no payload is queued.
@@ -217,7 +220,7 @@ impl Progress {
 
 /// The peers whose streams have failed recently.
 #[derive(Debug, Default)]
-pub struct Backoffs(BTreeMap<NodeId, Backoff>);
+pub struct Backoffs(IndexMap<NodeId, Backoff>);
 
 #[derive(Debug)]
 struct Backoff {

@@ -6,7 +6,7 @@ use super::bounds::PARCEL_PIECES_MAX;
 use crate::wire::codec;
 
 /// The part of a node that a payload is for. Each service has its own encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ParcelService {
     /// The host of durable actors.
     Actors,

@@ -10,7 +10,7 @@ use crate::job::JobSpec;
 const TRIAL_RATE_FACTOR: u32 = 3;
 
 /// The jobs of one handler, for one tenant or for all.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobScope {
     /// The name of the handler.

@@ -8,6 +8,7 @@ use meshwork_actors::admin::Admin;
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;
 use meshwork_protocol::overview::count::CensusBudget;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{JobStatus, StoreResult};
 use serde::Serialize;
 use serde_json::json;
@@ -47,7 +48,8 @@ async fn count(admin: Admin<'_>) -> StoreResult<(Vec<QueueLine>, u64)> {
     let names: Vec<_> = listed.iter().map(|it| it.queue.clone()).collect();
     let found = take_census(admin.store(), CensusBudget::default(), &paused, &names).await?;
     let rows = compose::queues(&found.queues, &paused, &admin.nodes().await?, true);
-    let waiting: BTreeMap<_, _> = listed.into_iter().map(|it| (it.queue, it.waiting)).collect();
+    let waiting: BTreeMap<_, _> =
+        listed.into_iter().map(|it| (it.queue, it.waiting)).collect_ordered();
     let line =
         |row: QueueOverview| QueueLine { waiting: *waiting.get(&row.queue).unwrap_or(&0), row };
     Ok((rows.into_iter().map(line).collect(), found.counted_ms))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
+use meshwork_protocol::sort::CollectOrdered;
 use serde_json::json;
 
 use super::{DemoRun, ProcessStatus};
@@ -51,7 +52,7 @@ impl DemoRun {
             .iter()
             .map(String::as_str)
             .zip(self.nodes.iter().map(|it| it.process_status));
-        let statuses: BTreeMap<_, _> = statuses.collect();
+        let statuses: BTreeMap<_, _> = statuses.collect_ordered();
         let node = |(name, status): (&&str, &ProcessStatus)| {
             (
                 (*name).to_owned(),
@@ -64,7 +65,7 @@ impl DemoRun {
         let mut seen = page.seen();
         seen.readings.retain(|name, _| statuses.get(name.as_str()) == Some(&ProcessStatus::Up));
         seen.demo = Some(json!({
-            "nodes": statuses.iter().map(node).collect::<BTreeMap<_, _>>(),
+            "nodes": statuses.iter().map(node).collect_ordered::<BTreeMap<_, _>>(),
             "totals": {
                 "enqueued": ledger.nodes.iter().map(|node| node.enqueued).sum::<u64>(),
                 "started": ledger.starts,

@@ -5,7 +5,6 @@
 //! handler drops a step in such a turn, every replay drops that step in the same turn.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use indexmap::IndexMap;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::flow::bounds::DROPPED_TRY_GRACE;
@@ -92,7 +92,7 @@ struct Engine<'a> {
     tasks: Tasks,
     /// The steps that the handler has dropped, but that are still finishing a try or a store write.
     /// Queued steps wait until this is empty.
-    finishing: BTreeMap<Arc<str>, Role>,
+    finishing: IndexMap<Arc<str>, Role>,
     /// The steps that the handler dropped after an outside event, such as a timeout, and a timer
     /// for the grace period in which they can finish.
     grace: Option<(Vec<Arc<str>>, LocalBoxFuture<'static, ()>)>,
@@ -119,7 +119,7 @@ impl<'a> Engine<'a> {
             requests,
             queued: Vec::new(),
             tasks: Tasks::default(),
-            finishing: BTreeMap::new(),
+            finishing: IndexMap::new(),
             grace: None,
             stall: None,
             flush: None,
@@ -142,7 +142,7 @@ impl<'a> Engine<'a> {
             self.start_queued();
             let Some((name, polled)) = self.tasks.poll_next() else { break };
             self.check_faults();
-            if let Some(role) = self.finishing.remove(&name) {
+            if let Some(role) = self.finishing.swap_remove(&name) {
                 self.abandon(name, role);
             } else if let Poll::Ready(result) = polled {
                 self.deliver(name, result);

@@ -2,13 +2,13 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use futures_util::future::LocalBoxFuture;
+use indexmap::IndexMap;
 
 use crate::flows::engine::state::flow;
 use crate::handlers::context::JobContext;
@@ -56,7 +56,7 @@ pub(crate) struct Request {
 /// The state that the engine shares with the futures in the handler.
 #[derive(Default)]
 pub(crate) struct Requests {
-    pub(crate) open: BTreeMap<Arc<str>, OpenStep>,
+    pub(crate) open: IndexMap<Arc<str>, OpenStep>,
     /// The steps that the handler has requested in its current turn.
     pub(crate) new: Vec<Request>,
     /// The open steps that the handler has dropped in its current turn.
@@ -104,7 +104,7 @@ struct DropGuard {
 
 impl Drop for DropGuard {
     fn drop(&mut self) {
-        let step = self.requests.borrow_mut().open.remove(&self.name);
+        let step = self.requests.borrow_mut().open.swap_remove(&self.name);
         // Dropping the future of `continue_with` does not cancel that request, because the flow's
         // waits have already been withdrawn.
         if let Some(step) = step.filter(|it| it.role != Role::Continue) {
@@ -150,7 +150,7 @@ pub(crate) fn submit(cx: JobContext, request: Request) -> LocalBoxFuture<'static
                 step.waker = Some(task.waker().clone());
                 return Poll::Pending;
             };
-            open.remove(&guard.name);
+            open.swap_remove(&guard.name);
             Poll::Ready(result)
         })
         .await

@@ -8,6 +8,7 @@ use std::time::Duration;
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::retention::periods::{Retention, given_periods, rules_of};
 use meshwork_protocol::store::jobs::retention::sweeps::RuleScope;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
@@ -597,8 +598,9 @@ impl MeshBuilder {
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
     /// ```
     pub fn retention(mut self, retention: Retention) -> Self {
-        self.config.retention =
-            given_periods(retention).map(|(state, age)| (state.name().into(), age)).collect();
+        self.config.retention = given_periods(retention)
+            .map(|(state, age)| (state.name().into(), age))
+            .collect_ordered();
         self
     }
 

@@ -17,6 +17,7 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::task::spawn;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
@@ -163,7 +164,7 @@ impl ControlService {
         let counts = timeout(COUNT_LIMIT, mesh.counts()).await;
         let store = counts.ok().and_then(Result::ok).map(|counts| {
             let row = |state: JobState| (state.name().into(), counts.of(state));
-            BTreeMap::from_iter(JobState::ALL.map(row))
+            JobState::ALL.map(row).into_iter().collect_ordered::<BTreeMap<_, _>>()
         });
         let (overview, unserved, halted) = tokio::join!(
             timeout(COUNT_LIMIT, mesh.overviews().peek()),
@@ -187,17 +188,21 @@ impl ControlService {
             gossip: mesh.gossip_addr(),
             steal: mesh.steal_addr(),
             members: mesh.members().members.to_vec(),
-            round_trips_us: BTreeMap::from_iter(round_trips.map(|(id, took)| (id, micros(took)))),
+            round_trips_us: round_trips
+                .map(|(id, took)| (id, micros(took)))
+                .collect_ordered::<BTreeMap<_, _>>(),
             health: mesh.health(),
             keys: KeyringSummary::of(&mesh.keyring()),
             insecure: mesh.is_insecure(),
             load: mesh.load(),
-            counters: BTreeMap::from_iter(counters),
+            counters: counters.into_iter().collect_ordered::<BTreeMap<_, _>>(),
             store,
-            unserved: BTreeMap::from_iter(unserved.map(|it| (it.handler.to_string(), it.waiting))),
-            halted: BTreeMap::from_iter(
-                halted.map(|(handler, flows)| (handler.to_string(), flows)),
-            ),
+            unserved: unserved
+                .map(|it| (it.handler.to_string(), it.waiting))
+                .collect_ordered::<BTreeMap<_, _>>(),
+            halted: halted
+                .map(|(handler, flows)| (handler.to_string(), flows))
+                .collect_ordered::<BTreeMap<_, _>>(),
             attention: overview.map(|it| it.attention.iter().map(problem).collect()),
             quarantined: mesh.quarantined().await,
             tenants: metrics.tenants,

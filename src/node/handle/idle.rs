@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::dispatch::idle::{IdleReading, IdleWatch, READING_PAUSE};
 use meshwork_protocol::id::Owner;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{ClaimsOf, Leases, NextDue, StoreError};
 
 use crate::node::handle::mesh::Mesh;
@@ -71,7 +72,7 @@ impl Mesh {
         let counters = self.metrics();
         let others = leases.into_iter().filter(|row| !row.reaped && row.owner.node != *me);
         Ok(IdleReading {
-            leases: others.map(|row| (row.owner, row.renewals)).collect(),
+            leases: others.map(|row| (row.owner, row.renewals)).collect_ordered(),
             upcoming,
             has_claims: !held.unstarted.is_empty() || !held.running.is_empty(),
             activity: counters.jobs_started + counters.jobs_succeeded + counters.jobs_failed,

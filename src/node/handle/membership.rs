@@ -16,6 +16,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::load::Load;
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::transport::keyring::Keyring;
 
 use super::mesh::{EVENTS_CAPACITY, Mesh};
@@ -96,14 +97,17 @@ impl Mesh {
     #[doc(alias = "rtt")]
     pub async fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let round_trips = self.0.wired.round_trips.send(ReadRoundTrips).await;
-        BTreeMap::from_iter(round_trips.unwrap_or_default())
+        round_trips.unwrap_or_default().into_iter().collect_ordered::<BTreeMap<_, _>>()
     }
 
     /// Returns the load that each other member last reported by gossip. The values may be several
     /// protocol periods old.
     pub async fn loads(&self) -> BTreeMap<NodeId, Load> {
         let reports = self.0.wired.members.send(ReadLoads).await.unwrap_or_default();
-        BTreeMap::from_iter(reports.into_iter().map(|report| (report.node, report.load)))
+        reports
+            .into_iter()
+            .map(|report| (report.node, report.load))
+            .collect_ordered::<BTreeMap<_, _>>()
     }
 
     /// Pauses or resumes work stealing by this node.

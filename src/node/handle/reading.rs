@@ -8,6 +8,7 @@ use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::MemberState;
 use meshwork_protocol::member::load::Load;
+use meshwork_protocol::sort::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
 use crate::monitoring::sample::Sample;
@@ -37,7 +38,7 @@ impl MemberView {
             let load = loads.get(&member.id).copied();
             (member.id.clone(), Self { state: member.state, load, round_trip_ms })
         };
-        mesh.members().members.iter().map(view).collect()
+        mesh.members().members.iter().map(view).collect_ordered()
     }
 }
 

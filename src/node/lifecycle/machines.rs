@@ -20,6 +20,7 @@ use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
+use meshwork_protocol::sort::CollectOrdered;
 
 use crate::setup::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
@@ -79,7 +80,8 @@ pub(crate) fn jobs(
     host: &HostConfig,
 ) -> JobMachines {
     let HostConfig { known: handlers, sharing, polling, affinity_wait, .. } = host.clone();
-    let hosted = host.types.keys().filter(|name| host.here.contains(name)).cloned().collect();
+    let hosted =
+        host.types.keys().filter(|name| host.here.contains(name)).cloned().collect_ordered();
     let deque = DequeConfig {
         capacity: config.buffer,
         steal_threshold: config.steal_threshold,

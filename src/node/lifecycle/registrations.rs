@@ -15,6 +15,7 @@ use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::flows::context::FLOW;
@@ -85,7 +86,7 @@ impl Registrations {
             .here
             .iter()
             .filter(|it| it.needs.contains(&crate::handlers::context::TRANSACTIONS));
-        handlers.filter_map(|it| HandlerName::new(&it.name).ok()).collect()
+        handlers.filter_map(|it| HandlerName::new(&it.name).ok()).collect_ordered()
     }
 
     /// Records that `J::NAME` means the type `J` on this node.

@@ -8,6 +8,7 @@ use meshwork_actors::request::batch::Batch;
 use meshwork_actors::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use meshwork_protocol::classify;
 use meshwork_protocol::job::Due;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{JobStatus, Leases};
 use serde::Serialize;
@@ -72,7 +73,7 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
 /// Refuses a job that names an unknown prerequisite, as `meshwork enqueue --from` does. The store
 /// would otherwise cancel the job.
 async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), ApiError> {
-    let after: BTreeSet<_> = job.after.iter().map(|it| it.job).collect();
+    let after: BTreeSet<_> = job.after.iter().map(|it| it.job).collect_ordered();
     let look_up = |jobs| node.admin().lookup(jobs);
     for jobs in Vec::from_iter(after).chunks(PREREQUISITES_PAGE_MAX) {
         let known = look_up(jobs.to_vec()).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{AttemptError, FoundJob, JobStatus, StepRecord};
 use serde::Serialize;
 
@@ -23,7 +24,7 @@ pub(super) fn of<'a>(
     bars: &'a [Bar],
 ) -> Vec<TimelineEvent<'a>> {
     let attempts: BTreeMap<&str, u32> =
-        steps.iter().map(|step| (&*step.name, step.attempt)).collect();
+        steps.iter().map(|step| (&*step.name, step.attempt)).collect_ordered();
     let steps = bars.iter().filter_map(|bar| {
         let (event, at_ms) = match (bar.kind, bar.status) {
             (BarKind::Step, BarStatus::Succeeded)

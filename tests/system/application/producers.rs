@@ -89,7 +89,7 @@ async fn order(Order(way): Order, cx: FlowContext) -> Result<(), JobError> {
         _ => {
             _ = cx
                 .step("mail", async move |step| Ok(step.job().enqueue(Mail(way)).await?.id()))
-                .await?
+                .await?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! weight.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::hash::Hash;
@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use indexmap::IndexMap;
 use meshwork_protocol::fair::bounds::{TENANT_QUANTUM, TENANTS_IDLE_MAX};
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
@@ -126,7 +127,7 @@ pub struct FairExecutor<K = Tenant> {
 struct Spawned<K> {
     futures: Vec<(K, BoxedFuture)>,
     /// The number of unfinished futures per tenant, including those in `futures`.
-    counts: BTreeMap<K, usize>,
+    counts: IndexMap<K, usize>,
     count: usize,
     tenant_max: usize,
     max: usize,
@@ -154,7 +155,7 @@ impl<K: TenantKey> FairExecutor<K> {
     pub fn with_ledger(options: ExecutorOptions<K>, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
         let spawned = Rc::new(RefCell::new(Spawned {
             futures: Vec::new(),
-            counts: BTreeMap::new(),
+            counts: IndexMap::new(),
             count: 0,
             tenant_max: options.tenant_max,
             max: options.max,
@@ -163,7 +164,7 @@ impl<K: TenantKey> FairExecutor<K> {
         }));
         spawn(ExecutorTask {
             futures: FutureSet::new(true),
-            queues: BTreeMap::new(),
+            queues: IndexMap::new(),
             round: RoundRobin::new(options.quantum),
             woken: VecDeque::new(),
             spawned: Rc::downgrade(&spawned),
@@ -280,7 +281,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 struct ExecutorTask<K> {
     futures: FutureSet<BoxedFuture, K>,
     /// The run queues of tenants that have woken futures or unflushed usage.
-    queues: BTreeMap<K, RunQueue<K>>,
+    queues: IndexMap<K, RunQueue<K>>,
     round: RoundRobin<K>,
     woken: VecDeque<Arc<FutureWaker<K>>>,
     spawned: Weak<RefCell<Spawned<K>>>,
@@ -384,7 +385,7 @@ impl<K: TenantKey> ExecutorTask<K> {
         if let Some(count) = spawned.counts.get_mut(tenant) {
             *count -= 1;
             if *count == 0 {
-                spawned.counts.remove(tenant);
+                spawned.counts.swap_remove(tenant);
             }
         }
     }

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use crate::id::NodeId;
 use crate::routing::router::Router;
 use crate::store::jobs::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
@@ -45,7 +47,7 @@ struct ReportedOwner {
 #[derive(Debug, Default)]
 pub(crate) struct ReservedJobs {
     wait: Duration,
-    owners: BTreeMap<NodeId, ReportedOwner>,
+    owners: IndexMap<NodeId, ReportedOwner>,
     /// Whether an owner's jobs have waited for `wait`.
     is_overdue: bool,
     /// The earliest time at which a claim is worthwhile, if the node needs work.

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::order::DequeEntry;
 use super::permits;
 use super::tenants::Limited;
@@ -15,6 +17,7 @@ use crate::dispatch::bounds::CHUNK_JOBS_MAX;
 use crate::dispatch::executor::ChunkRule;
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::sort::CollectOrdered;
 use crate::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use crate::time::Instant;
 
@@ -50,7 +53,7 @@ pub(super) struct ChunkBuffer {
     chunks: BTreeMap<u64, PendingChunk>,
     last_number: u64,
     /// For each chunk key, the number of the chunk that still accepts jobs.
-    open: BTreeMap<ChunkKey, u64>,
+    open: IndexMap<ChunkKey, u64>,
     by_due: BTreeSet<(Instant, u64)>,
     by_job: HashMap<JobId, u64>,
     bytes: usize,
@@ -65,7 +68,7 @@ impl ChunkBuffer {
     }
 
     pub(super) fn handlers(&self) -> BTreeSet<HandlerName> {
-        self.rules.keys().cloned().collect()
+        self.rules.keys().cloned().collect_ordered()
     }
 
     /// Returns the job's chunk rule, if it may join a chunk. Does not check for crash suspects.
@@ -159,7 +162,7 @@ impl ChunkBuffer {
     }
 
     fn close(&mut self, now: Instant, number: u64) {
-        self.open.remove(&self.chunks[&number].kind);
+        self.open.swap_remove(&self.chunks[&number].kind);
         self.make_due_by(now, number);
     }
 
@@ -191,7 +194,7 @@ impl ChunkBuffer {
         }
         if chunk.jobs.is_empty() {
             if self.open.get(&chunk.kind) == Some(&number) {
-                self.open.remove(&chunk.kind);
+                self.open.swap_remove(&chunk.kind);
             }
             self.by_due.remove(&(chunk.due_at, number));
             self.chunks.remove(&number);

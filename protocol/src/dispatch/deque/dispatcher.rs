@@ -66,6 +66,7 @@ use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::routing::peers::Peers;
 use crate::routing::router::Router;
+use crate::sort::CollectOrdered;
 use crate::store::Retake;
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -466,7 +467,8 @@ impl Dispatcher {
     fn members(&mut self, now: Instant, others: BTreeMap<NodeId, PeerProfile>) {
         self.roles = Roles::new(self.owner.node.clone(), self.placement.runners().here(), &others);
         self.unserved.set_poller(now, self.roles.watches_unserved());
-        let digests = others.into_iter().map(|(node, other)| (node, other.handlers)).collect();
+        let digests =
+            others.into_iter().map(|(node, other)| (node, other.handlers)).collect_ordered();
         if self.placement.runners_mut().set_others(now, digests) {
             self.unserved.want();
             self.update_peers(now);

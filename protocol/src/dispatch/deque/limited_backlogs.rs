@@ -7,12 +7,15 @@
 //! A backlog is assumed to be under the limits of its last claimed job, or else of its first job.
 //! It is *blocked* while one of those limits is reached.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
 
 use super::tenants::Limited;
 use crate::fair::NodeGates;
 use crate::fair::bounds::TENANT_ACTIVE_FOR;
 use crate::id::Tenant;
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// The most tenants that are remembered. Each adds a step to every claim.
@@ -20,7 +23,7 @@ const LIMITED_BACKLOGS_MAX: usize = 32;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LimitedBacklogs {
-    limits: BTreeMap<Tenant, Limited>,
+    limits: IndexMap<Tenant, Limited>,
     /// The tenants that were blocked when the last claim was sent, or have stored a job since.
     missed: BTreeSet<Tenant>,
     suspended_until: Option<Instant>,
@@ -29,7 +32,7 @@ pub(super) struct LimitedBacklogs {
 impl LimitedBacklogs {
     /// Sets the limits of the tenant's backlog. A backlog without limits is forgotten.
     pub(super) fn set(&mut self, tenant: &Tenant, limited: Limited) {
-        self.limits.remove(tenant);
+        self.limits.swap_remove(tenant);
         if self.suspended_until.is_none()
             && limited != Limited::default()
             && self.limits.len() < LIMITED_BACKLOGS_MAX
@@ -62,7 +65,7 @@ impl LimitedBacklogs {
     pub(super) fn begin_claim(&mut self, gates: &NodeGates, has_backlog: impl Fn(&Tenant) -> bool) {
         self.limits.retain(|tenant, _| has_backlog(tenant));
         let blocked = self.limits.iter().filter(|(_, limited)| !limited.is_open(gates));
-        self.missed = blocked.map(|(tenant, _)| tenant.clone()).collect();
+        self.missed = blocked.map(|(tenant, _)| tenant.clone()).collect_ordered();
     }
 
     /// Whether the last claim may have missed the tenant's backlog.

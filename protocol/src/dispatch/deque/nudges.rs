@@ -1,7 +1,9 @@
 //! Batches nudges, which notify a peer that the store has jobs for it. Jobs that arrive close
 //! together share one nudge.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use indexmap::IndexMap;
 
 use crate::dispatch::bounds::NUDGE_PAUSE;
 use crate::id::NodeId;
@@ -15,7 +17,7 @@ use crate::wire::nudge::Nudge;
 pub(super) struct Nudges {
     /// For each peer, one pending nudge for due jobs and one for delayed jobs. Merging the two
     /// would lose the due time of the delayed jobs.
-    pausing: BTreeMap<NodeId, [Option<Nudge>; 2]>,
+    pausing: IndexMap<NodeId, [Option<Nudge>; 2]>,
     /// The time at which each peer can be nudged again. The queue is sorted, because the delay is
     /// always the same.
     ends: VecDeque<(Instant, NodeId)>,
@@ -42,7 +44,7 @@ impl Nudges {
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<(NodeId, Nudge)> {
         let mut nudged = Vec::new();
         while let Some((_, node)) = self.ends.pop_front_if(|(end, _)| *end <= now) {
-            let pending = self.pausing.remove(&node).unwrap_or_default();
+            let pending = self.pausing.swap_remove(&node).unwrap_or_default();
             nudged.extend(pending.into_iter().flatten().map(|nudge| (node.clone(), nudge)));
             if pending.iter().any(Option::is_some) {
                 self.pause(now, node);

@@ -5,8 +5,10 @@
 //! offer is first open, then being retaken, and then removed. The thief's report of the jobs that
 //! it took (the *settlement*) counts only while the offer is open.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::order::DequeEntry;
 use crate::bounds::{KEY_BYTES_MAX, NAME_BYTES_MAX};
@@ -39,7 +41,7 @@ struct PendingOffer {
 #[derive(Clone, Debug, Default)]
 pub struct InTransit {
     last_offer: u64,
-    offers: BTreeMap<u64, PendingOffer>,
+    offers: IndexMap<u64, PendingOffer>,
     deadlines: BTreeSet<(Instant, u64)>,
     /// The number of offers that contain each job. It exceeds 1 if the node lost the claim and
     /// claimed the job again.
@@ -128,7 +130,7 @@ impl InTransit {
         offer: u64,
         keep: impl FnMut(DequeEntry) -> Option<DequeEntry>,
     ) -> Option<Settled> {
-        let entries = self.offers.remove(&offer)?.entries;
+        let entries = self.offers.swap_remove(&offer)?.entries;
         let offered = entries.len();
         self.jobs -= offered;
         for entry in &entries {

@@ -34,6 +34,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::limited_backlogs::LimitedBacklogs;
 use super::pause::DequePause;
 use super::tenants::{
@@ -42,7 +44,7 @@ use super::tenants::{
 use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
@@ -85,7 +87,7 @@ pub struct Deque {
     classes: [BTreeMap<DequeSortKey, DequeEntry>; CLASSES],
     by_id: HashMap<JobId, DequeLocation>,
     /// The number of stealable jobs by handler and queue. Entries are removed at 0.
-    stealable: BTreeMap<HandlerQueue, usize>,
+    stealable: IndexMap<HandlerQueue, usize>,
     /// The number of stealable jobs that have a routing key.
     keyed: usize,
     /// The number of queued jobs that hold a permit which other jobs are waiting for.
@@ -115,7 +117,7 @@ impl Deque {
             front_age_max,
             classes: Default::default(),
             by_id: HashMap::new(),
-            stealable: BTreeMap::new(),
+            stealable: IndexMap::new(),
             keyed: 0,
             scarce: 0,
             popped: HashSet::new(),
@@ -470,12 +472,13 @@ impl Deque {
         if jobs.is_empty() {
             return false;
         }
-        let mut counts = BTreeMap::<&Tenant, (u32, i16)>::new();
+        let mut counts = IndexMap::<&Tenant, (u32, i16)>::new();
         for spec in jobs.iter().map(|job| &job.spec) {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
             self.limited_backlogs.set(&spec.tenant, self.limited(spec));
         }
+        let counts = counts.into_sorted();
         let rounds = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
         let most = counts.iter().map(|(tenant, (count, _))| rounds(tenant, *count)).max();
         // A claim takes jobs from the tenants in rounds. A tenant that got nothing in a whole round
@@ -656,7 +659,7 @@ impl Deque {
             self.keyed -= usize::from(entry.job.spec.key.is_some());
             *count -= 1;
             if *count == 0 {
-                self.stealable.remove(&of);
+                self.stealable.swap_remove(&of);
             }
         }
         entry
@@ -714,7 +717,7 @@ impl Deque {
             .jobs(&job.tenant, &limited)
             .filter(has_handler)
             .map(|at| at.sort_key)
-            .collect();
+            .collect_ordered();
         sort_keys.into_iter().map(|(_, (_, id))| id).collect()
     }
 

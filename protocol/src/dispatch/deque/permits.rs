@@ -13,8 +13,10 @@
 //! A node whose claims skip a tenant cannot tell whether that tenant's jobs are next in line for a
 //! permit. It therefore regularly lets its peers claim a freed permit first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::order::DequeEntry;
 use crate::bounds::RIVAL_CHECK;
@@ -22,6 +24,7 @@ use crate::dispatch::credit::ExecutorPace;
 use crate::dispatch::executor::DepartedJob;
 use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// How long a node keeps its deque short after claiming a job under a mesh-wide limit. This spans
@@ -109,7 +112,7 @@ pub(crate) struct PermitTracker {
     check_at: Option<Instant>,
     /// The jobs to which claims have left permits, by lane and job. If a lane uses its permits,
     /// each claim reports a different job, so no job's checks add up.
-    rivals: BTreeMap<(HandlerQueue, u64), Yield>,
+    rivals: IndexMap<(HandlerQueue, u64), Yield>,
 }
 
 impl PermitTracker {
@@ -201,7 +204,7 @@ impl PermitTracker {
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };
         self.rivals.retain(|_, lane| now < lane.until + kept(lane));
         let overtaken = self.rivals.iter().filter(|(_, lane)| lane.is_overtaken());
-        overtaken.map(|((lane, _), _)| lane.clone()).collect()
+        overtaken.map(|((lane, _), _)| lane.clone()).collect_ordered()
     }
 
     /// Returns `true` if a claim has recently left a permit to a rival. The next claim must then

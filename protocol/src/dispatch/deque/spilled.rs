@@ -1,7 +1,7 @@
 //! Remembers which tenants' jobs were left in the store because the deque was full. This keeps a
 //! tenant's newer jobs from overtaking those jobs.
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use crate::id::Tenant;
 use crate::time::Instant;
@@ -14,7 +14,7 @@ const SPILLED_TENANTS_MAX: usize = 1_024;
 /// later jobs of at most that priority also go to the store. Other tenants are unaffected.
 #[derive(Debug, Default)]
 pub(super) struct Spilled {
-    by_tenant: BTreeMap<Tenant, SpilledJobs>,
+    by_tenant: IndexMap<Tenant, SpilledJobs>,
     /// The highest priority of all tenants that did not fit into `by_tenant`.
     of_others: Option<i16>,
     /// When an insert last left a job in the store.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
 use crate::id::JobId;
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::time::Instant;
 
 /// How often a node with unlinked peers checks that its deque is making progress. The interval
@@ -51,6 +51,6 @@ impl Surplus {
         let kept = usize::try_from(started - before).unwrap_or(usize::MAX).min(ready.len());
         let sets = [held_up, ready.split_off(kept)].into_iter();
         let overdue = sets.filter(|set| set.iter().any(|it| it.queued_at <= since));
-        Some(overdue.flatten().map(|it| it.job.spec.id).collect())
+        Some(overdue.flatten().map(|it| it.job.spec.id).collect_ordered())
     }
 }

@@ -12,6 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::NodeGates;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
+use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
 /// A job's arrival time, then its id, which sorts by creation time. A job that returns from an
@@ -38,7 +39,7 @@ pub(super) struct DequeLocation {
 }
 
 /// The limits that a job is under, apart from its tenant's.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Limited {
     /// The job's handler, if that has limits.
     pub(super) handler: Option<HandlerName>,
@@ -255,7 +256,7 @@ impl TenantIndex {
         };
         let by_tenant =
             self.by_tenant.iter().filter(|(_, of_tenant)| of_tenant.is_open && is_below(of_tenant));
-        by_tenant.map(|(tenant, _)| tenant.clone()).collect()
+        by_tenant.map(|(tenant, _)| tenant.clone()).collect_ordered()
     }
 
     /// Iterates over a tenant's jobs that are under the same limits, oldest first.

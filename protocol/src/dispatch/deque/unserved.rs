@@ -20,6 +20,7 @@ use crate::dispatch::notice::Notice;
 use crate::id::HandlerName;
 use crate::job::handlers::HandlersDigest;
 use crate::member::Member;
+use crate::sort::CollectOrdered;
 use crate::store::{LeaseRow, UnservedHandler};
 use crate::time::Instant;
 
@@ -101,7 +102,7 @@ impl UnservedWatch {
 
     /// Returns the handlers that have been reported as unserved.
     pub fn known(&self) -> Vec<HandlerName> {
-        self.known.keys().cloned().collect()
+        self.known.keys().cloned().collect_ordered()
     }
 
     /// Records that this node accepted a job of `handler`, which no member can run.
@@ -151,7 +152,7 @@ impl UnservedWatch {
             return Vec::new();
         };
         let now = unserved.into_iter().map(|it| (it.handler, it.waiting));
-        let before = std::mem::replace(&mut self.known, now.collect());
+        let before = std::mem::replace(&mut self.known, now.collect_ordered());
         let served = before.keys().filter(|name| !self.known.contains_key(*name));
         let served = served.cloned().map(ServiceChange::Served);
         let unserved = self.known.iter().filter(|(name, _)| !before.contains_key(*name));

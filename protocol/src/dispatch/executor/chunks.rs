@@ -4,8 +4,10 @@
 //! jobs, its *bearer*, holds that credit and the slot. When the bearer leaves, it passes both to
 //! another job of the chunk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::report::Serial;
 use crate::job::Claim;
@@ -32,7 +34,7 @@ pub struct ChunkPosition {
 
 /// The remaining jobs of each chunk. A chunk is identified by the serial number of its first job.
 #[derive(Debug, Default)]
-pub(super) struct Chunks(BTreeMap<Serial, BTreeSet<Serial>>);
+pub(super) struct Chunks(IndexMap<Serial, BTreeSet<Serial>>);
 
 impl Chunks {
     pub(super) fn add(&mut self, chunk: Serial, job: Serial) {
@@ -59,7 +61,7 @@ impl Chunks {
         let jobs = self.0.get_mut(&chunk)?;
         jobs.remove(&job);
         if jobs.is_empty() {
-            self.0.remove(&chunk);
+            self.0.swap_remove(&chunk);
         }
         self.bearer(chunk).filter(|bearer| *bearer < job)
     }

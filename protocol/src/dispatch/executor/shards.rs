@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::fair::BlockedKinds;
 use crate::id::Tenant;
 use crate::job::JobSpec;
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 
 #[derive(Debug)]
 pub(super) struct Shards(Vec<ShardStatus>);
@@ -81,7 +81,7 @@ impl Shards {
     pub(super) fn blocked_kinds(&self) -> BlockedKinds {
         let blocking = self.0.iter().filter_map(|shard| shard.blocked_by.as_ref());
         let blocked_kinds = blocking.filter(|job| self.is_any_free() && self.choose(job).is_none());
-        blocked_kinds.map(|job| (job.tenant.clone(), job.handler.clone())).collect()
+        blocked_kinds.map(|job| (job.tenant.clone(), job.handler.clone())).collect_ordered()
     }
 
     pub(super) fn begin(&mut self, shard: usize) {

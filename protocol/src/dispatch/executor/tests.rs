@@ -1,5 +1,7 @@
 //! Tests the executor by asserting its exact effects.
 
+use indexmap::IndexMap;
+
 use super::*;
 use crate::dispatch::bounds::STARTED_AHEAD_WAIT;
 use crate::dispatch::credit::ExecutorPace;
@@ -18,7 +20,7 @@ fn executor(slots: usize) -> Executor {
 
 pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     let policy = RetryPolicy { backoff: Duration::from_millis(8), ..RetryPolicy::default() };
-    let policies = BTreeMap::from([(spec(0).handler, policy)]);
+    let policies = IndexMap::from([(spec(0).handler, policy)]);
     Executor::new(ExecutorConfig { slots, shards, policies })
 }
 

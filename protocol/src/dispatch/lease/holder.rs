@@ -4,9 +4,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+
+use indexmap::IndexSet;
 
 use super::LeaseConfig;
 use super::held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
@@ -20,6 +22,7 @@ use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::machine::Machine;
 use crate::member::MemberState;
 use crate::member::links::{LinkObservation, LinkReport, Links};
+use crate::sort::IntoSorted;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -384,8 +387,8 @@ impl LeaseHolder {
     /// members can run them.
     fn nudge_all(&mut self, nudge: Nudge) {
         let unlinked = self.link_watch.links().unlinked().map(|(node, _)| node);
-        let others: BTreeSet<&NodeId> = self.observer.present().chain(unlinked).collect();
-        let members = others.into_iter().chain([&self.me.node]);
+        let others: IndexSet<&NodeId> = self.observer.present().chain(unlinked).collect();
+        let members = others.into_sorted().into_iter().chain([&self.me.node]);
         self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }
 

@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::{IndexMap, IndexSet};
+
 use super::LeaseConfig;
 use crate::bounds::MEMBERS_MAX;
 use crate::id::{NodeId, Owner};
@@ -78,7 +80,7 @@ struct Streams {
 pub(super) struct LinkWatch {
     me: NodeId,
     config: LeaseConfig,
-    leases: BTreeMap<Owner, PeerLease>,
+    leases: IndexMap<Owner, PeerLease>,
     /// Whether gossip shows each member as present. The entry of an absent member is kept while
     /// that member has a lease.
     members: BTreeMap<NodeId, bool>,
@@ -86,7 +88,7 @@ pub(super) struct LinkWatch {
     /// The nodes that have sent a link report through the store. Each is kept while it has a lease.
     reporters: BTreeSet<NodeId>,
     /// The connection failures of present members.
-    streams: BTreeMap<NodeId, Streams>,
+    streams: IndexMap<NodeId, Streams>,
     links: Arc<Links>,
     review_at: Option<Instant>,
     effects: VecDeque<LinkEffect>,
@@ -97,11 +99,11 @@ impl LinkWatch {
         Self {
             me,
             config,
-            leases: BTreeMap::new(),
+            leases: IndexMap::new(),
             members: BTreeMap::new(),
             silent: BTreeSet::new(),
             reporters: BTreeSet::new(),
-            streams: BTreeMap::new(),
+            streams: IndexMap::new(),
             links: Arc::default(),
             review_at: None,
             effects: VecDeque::new(),
@@ -134,7 +136,7 @@ impl LinkWatch {
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
         }
-        let leased: BTreeSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
+        let leased: IndexSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
         self.members.retain(|node, is_present| *is_present || leased.contains(node));
         self.reporters.retain(|node| leased.contains(node));
         self.review(now);
@@ -143,7 +145,7 @@ impl LinkWatch {
     pub(super) fn handle_member(&mut self, now: Instant, node: &NodeId, state: MemberState) {
         let is_present = matches!(state, MemberState::Alive | MemberState::Suspect);
         if self.members.insert(node.clone(), is_present) != Some(is_present) {
-            self.streams.remove(node);
+            self.streams.swap_remove(node);
             self.review(now);
         }
     }
@@ -202,7 +204,7 @@ impl LinkWatch {
         let (mut unlinked, mut deadlines) = (Vec::new(), Vec::new());
         let is_alone =
             !self.members.iter().any(|(node, is_present)| *is_present && *node != self.me);
-        for (owner, lease) in self.leases.iter_mut() {
+        for (owner, lease) in &mut self.leases {
             let has_renewed = lease.renewals_when_lost.is_some_and(|it| it < lease.renewals);
             let (cause, is_certain) = match self.members.get(&owner.node) {
                 None => {

@@ -163,7 +163,7 @@ impl Observer {
             }
         }
         let again = self.config.period();
-        for (owner, seen) in listed.iter_mut() {
+        for (owner, seen) in &mut listed {
             if now >= seen.since + seen.unchanged && now >= seen.reap_floor {
                 seen.reap_floor = now + again;
                 let renewals = seen.renewals;

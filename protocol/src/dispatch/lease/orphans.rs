@@ -19,6 +19,7 @@ use super::LeaseConfig;
 use crate::dispatch::audit::Audit;
 use crate::dispatch::bounds::ORPHANS_MAX;
 use crate::job::{Claim, Disposition};
+use crate::sort::CollectOrdered;
 use crate::store::RunningClaim;
 use crate::time::Instant;
 
@@ -98,10 +99,10 @@ impl Orphans {
         let found = forgotten.into_iter().map(ClaimMismatch::Forgotten);
         let found = found.chain(stranded.into_iter().map(ClaimMismatch::Stranded));
         let found: BTreeSet<_> =
-            found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect();
+            found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect_ordered();
         self.was_empty = sent_at == self.listed_at && listed.is_empty() && found.is_empty();
         let first_seen = |it| (it, self.differences.get(&it).copied().unwrap_or(now));
-        self.differences = found.into_iter().take(ORPHANS_MAX).map(first_seen).collect();
+        self.differences = found.into_iter().take(ORPHANS_MAX).map(first_seen).collect_ordered();
 
         let grace = self.config.term() / 2;
         if !self.differences.is_empty() {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::victim::Prospect;
 use crate::bounds::MEMBERS_MAX;
 use crate::dispatch::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
@@ -52,7 +54,7 @@ struct Avoided {
 pub(super) struct KnownPeers {
     me: NodeId,
     known: BTreeMap<NodeId, StealPeer>,
-    avoided: BTreeMap<NodeId, Avoided>,
+    avoided: IndexMap<NodeId, Avoided>,
     /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
     lifelines: Vec<NodeId>,
@@ -67,7 +69,7 @@ impl KnownPeers {
         Self {
             me,
             known: BTreeMap::new(),
-            avoided: BTreeMap::new(),
+            avoided: IndexMap::new(),
             answers: RoundTrips::default(),
             lifelines: Vec::new(),
             transfer_time: Duration::ZERO,
@@ -138,7 +140,7 @@ impl KnownPeers {
     fn remove(&mut self, id: &NodeId) {
         self.known.remove(id);
         self.answers.forget(id);
-        self.avoided.remove(id);
+        self.avoided.swap_remove(id);
     }
 
     pub(super) fn member(&self, id: &NodeId) -> Option<&Member> {
@@ -177,7 +179,7 @@ impl KnownPeers {
         has_load: bool,
     ) {
         let took = now.saturating_since(sent);
-        self.avoided.remove(id);
+        self.avoided.swap_remove(id);
         let Some(peer) = self.known.get_mut(id) else { return };
         peer.round_trip = Some(smooth(peer.round_trip, took));
         self.answers.observe(id, took);

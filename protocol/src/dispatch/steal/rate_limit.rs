@@ -1,8 +1,10 @@
 //! Limits the rate of steal requests from each peer.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::bounds::MACHINE_NODES_MAX;
 use crate::dispatch::bounds::STEAL_RATE_MAX;
@@ -24,7 +26,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct RateLimit {
     per_second: usize,
-    windows: BTreeMap<NodeId, VecDeque<Instant>>,
+    windows: IndexMap<NodeId, VecDeque<Instant>>,
     by_last: BTreeSet<(Instant, NodeId)>,
     by_machine: Rates<IpAddr>,
 }
@@ -35,7 +37,7 @@ impl RateLimit {
     pub fn new(per_second: u32) -> Self {
         Self {
             per_second: per_second.min(STEAL_RATE_MAX) as usize,
-            windows: BTreeMap::new(),
+            windows: IndexMap::new(),
             by_last: BTreeSet::new(),
             by_machine: Rates::new(per_second.clamp(1, STEAL_RATE_MAX) * MACHINE_NODES_MAX),
         }
@@ -79,7 +81,7 @@ impl RateLimit {
 
     fn forget_oldest(&mut self) {
         if let Some((_, peer)) = self.by_last.pop_first() {
-            self.windows.remove(&peer);
+            self.windows.swap_remove(&peer);
         }
     }
 }

@@ -35,6 +35,8 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::effect::Effect;
 use super::peers::KnownPeers;
 use super::transfer::{Concluded, OfferKey, TransferError, Transfers};
@@ -169,7 +171,7 @@ pub struct Thief {
     /// timer.
     now: Instant,
     peers: KnownPeers,
-    asks: BTreeMap<NodeId, RequestInFlight>,
+    asks: IndexMap<NodeId, RequestInFlight>,
     transfers: Transfers,
     last_seq: u32,
     own: Load,
@@ -198,7 +200,7 @@ impl Thief {
             rng: fastrand::Rng::with_seed(seed),
             now: Instant::ZERO,
             peers: KnownPeers::new(me),
-            asks: BTreeMap::new(),
+            asks: IndexMap::new(),
             transfers: Transfers::default(),
             last_seq: 0,
             own: Load::default(),
@@ -242,7 +244,7 @@ impl Thief {
     fn membership(&mut self, now: Instant, event: &MembershipEvent) {
         self.now = now;
         for ended in self.peers.apply(event) {
-            if let Some(ask) = self.asks.remove(&ended) {
+            if let Some(ask) = self.asks.swap_remove(&ended) {
                 self.space += ask.max;
             }
         }
@@ -272,7 +274,7 @@ impl Thief {
         if self.asks.get(victim).is_none_or(|ask| ask.seq != seq) {
             return;
         }
-        let Some(ask) = self.asks.remove(victim) else { return };
+        let Some(ask) = self.asks.swap_remove(victim) else { return };
         self.now = now;
         self.space += ask.max;
         match answer {
@@ -320,7 +322,7 @@ impl Thief {
             .map(|(id, _)| id.clone())
             .collect();
         for id in overdue {
-            if let Some(ask) = self.asks.remove(&id) {
+            if let Some(ask) = self.asks.swap_remove(&id) {
                 self.space += ask.max;
                 self.peers.failed(now, &id, &mut self.rng);
             }

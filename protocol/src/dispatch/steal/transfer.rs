@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::effect::Effect;
 use crate::bounds::RESPONSE_TIMEOUT;
 use crate::id::{JobId, Owner};
@@ -73,7 +75,7 @@ pub(super) struct Concluded {
 /// The transfers in flight. The acquired deque space bounds their number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transfers {
-    in_flight: BTreeMap<OfferKey, PendingTransfer>,
+    in_flight: IndexMap<OfferKey, PendingTransfer>,
 }
 
 impl Transfers {
@@ -172,7 +174,7 @@ impl Transfers {
         let Some(transfer) = self.in_flight.get_mut(key) else { return Err(0) };
         if transfer.tries >= READ_BACK_TRIES_MAX {
             let kept = transfer.jobs.len();
-            self.in_flight.remove(key);
+            self.in_flight.swap_remove(key);
             return Err(kept);
         }
         transfer.tries += 1;
@@ -182,7 +184,7 @@ impl Transfers {
     }
 
     fn conclude(&mut self, key: &OfferKey, moved: Vec<Transferred>) -> Option<Concluded> {
-        let PendingTransfer { jobs: mut offered, sent, .. } = self.in_flight.remove(key)?;
+        let PendingTransfer { jobs: mut offered, sent, .. } = self.in_flight.swap_remove(key)?;
         let mut concluded =
             Concluded { offered: offered.len(), taken: Vec::new(), jobs: Vec::new(), sent };
         for Transferred { claim, job } in moved {

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 
 use super::tree::{JsonEdits, JsonTree};
 use crate::durable::bounds::PROBED_FIELDS_MAX;
+use crate::sort::CollectOrdered;
 
 /// The fields on a record's shelf.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,7 +26,7 @@ struct ShelvedField {
 
 impl ShelvedFields {
     pub(in crate::durable) fn names(&self) -> BTreeSet<String> {
-        self.fields.iter().map(|it| it.name.clone()).collect()
+        self.fields.iter().map(|it| it.name.clone()).collect_ordered()
     }
 
     /// Adds the shelved fields to `state`, except those that `decode` rejects, for example because

@@ -135,13 +135,13 @@ impl Host {
             .or_default()
             == 0
         {
-            by_tenant.remove(&job.tenant);
+            by_tenant.swap_remove(&job.tenant);
         }
         self.send_reply(caller, reply);
     }
 
     fn send_reply(&mut self, (node, number): (Option<NodeId>, u64), reply: Reply) {
-        let is_of_handler = node.is_none() && self.handlers.remove(&number).is_some();
+        let is_of_handler = node.is_none() && self.handlers.swap_remove(&number).is_some();
         if is_of_handler && !matches!(reply, Reply::Done(_)) {
             self.handlers.insert(number, true);
             if std::mem::take(&mut self.is_closed) {
@@ -267,7 +267,7 @@ impl Host {
         let kind = (job.tenant.clone(), HandlerQueue::of(job));
         match is_free {
             Some(is_free) => self.clearances.insert(kind, (is_free, self.now + CLEARANCE_TTL)),
-            None => self.clearances.remove(&kind),
+            None => self.clearances.swap_remove(&kind),
         };
     }
 
@@ -322,7 +322,7 @@ impl Host {
     }
 
     pub(super) fn stored(&mut self, number: u64, response: StoreResult<Vec<Inserted>>) {
-        let Some((mut calls, is_of_mailbox)) = self.storing.remove(&number) else { return };
+        let Some((mut calls, is_of_mailbox)) = self.storing.swap_remove(&number) else { return };
         let (key, first) = (calls[0].key.clone(), calls[0].job.clone());
         let mut leader = None;
         match response {

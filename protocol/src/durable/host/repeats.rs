@@ -12,6 +12,7 @@ use super::actor::{Actor, ActorPhase, Novelty};
 use crate::durable::bounds::{REPEATS_SUSPECTED_FOR, TURN_MESSAGES_MAX};
 use crate::id::JobId;
 use crate::job::JobSpec;
+use crate::sort::CollectOrdered;
 use crate::store::{JobRow, StoreResult};
 
 /// An id that is younger than this was created for its call.
@@ -42,14 +43,14 @@ impl Host {
     pub(super) fn look_up(&mut self, actor: &mut Actor) {
         let calls = actor.mailbox.iter().take(TURN_MESSAGES_MAX);
         let unchecked = calls.filter(|it| it.novelty == Novelty::Unchecked);
-        let ids: BTreeSet<_> = unchecked.map(|it| it.job.id).collect();
+        let ids: BTreeSet<_> = unchecked.map(|it| it.job.id).collect_ordered();
         let units = ids.len();
         actor.phase = ActorPhase::LookingUp;
         self.lookups.push(self.now, &actor.key, ids, units);
     }
 
     pub(super) fn looked_up(&mut self, response: StoreResult<Vec<JobRow>>) {
-        let taken: BTreeSet<JobId> = response.iter().flatten().map(|row| row.id).collect();
+        let taken: BTreeSet<JobId> = response.iter().flatten().map(|row| row.id).collect_ordered();
         let answers = response.map(|_| std::iter::repeat(()));
         for (key, mut ids, answer) in self.lookups.answered(self.now, answers) {
             self.with(&key, |_, actor| {

@@ -31,7 +31,7 @@ const SUSPECT_DELAY: Duration = Duration::from_millis(250);
 impl Host {
     /// Advances an actor until it has to wait. An actor with nothing to do returns to the cache.
     pub(super) fn advance_actor(&mut self, key: StateKey) {
-        let Some(mut actor) = self.busy.remove(&key) else { return };
+        let Some(mut actor) = self.busy.swap_remove(&key) else { return };
         while actor.phase == ActorPhase::Ready && !actor.is_storing {
             self.review(&mut actor);
             if actor.first().is_none() && actor.arrived.is_none() && actor.read_need == ReadNeed::No

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::query::{ActorCursor, split};
 use crate::durable::record::{StoredActor, TimerEntry, address, message_of_timer};
 use crate::id::{HandlerName, JobId, Tenant};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::inspect::actors::{ActorRow, TimerRow};
 use crate::store::{FoundJob, StoreError, StoreResult};
@@ -109,7 +109,11 @@ impl ActorDetails {
         };
         let live =
             summary.live_timers.iter().map(|it| (it.name.clone(), timers.0[&it.name].message()));
-        Ok(Some(Self { timers: BTreeMap::from_iter(live), summary, state }))
+        Ok(Some(Self {
+            timers: live.into_iter().collect_ordered::<BTreeMap<_, _>>(),
+            summary,
+            state,
+        }))
     }
 }
 

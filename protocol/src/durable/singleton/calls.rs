@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::record::Holder;
 use super::wire::{Reply, Request};
 use crate::id::NodeId;
@@ -173,8 +175,8 @@ pub struct SingletonCalls<C> {
     next: u64,
     calls: BTreeMap<u64, SingletonCall<C>>,
     deadlines: BTreeSet<(Instant, u64)>,
-    nodes: BTreeMap<String, NodeId>,
-    searches: BTreeMap<String, LocationSearch>,
+    nodes: IndexMap<String, NodeId>,
+    searches: IndexMap<String, LocationSearch>,
     effects: VecDeque<Effect<C>>,
 }
 
@@ -189,7 +191,7 @@ impl<C> SingletonCalls<C> {
     /// Drops the cached location of `name` if its node is no longer live.
     pub fn check_location(&mut self, name: &str, is_live: impl FnOnce(&NodeId) -> bool) {
         if !self.nodes.get(name).is_none_or(is_live) {
-            self.nodes.remove(name);
+            self.nodes.swap_remove(name);
         }
     }
 
@@ -222,7 +224,7 @@ impl<C> SingletonCalls<C> {
 
     fn located(&mut self, now: Instant, name: String, location: Location) {
         let waiting = self.ids(|call| call.sent_to.is_none() && call.request.singleton == name);
-        self.searches.remove(&name);
+        self.searches.swap_remove(&name);
         match location {
             Ok(node) => {
                 self.nodes.insert(name, node);
@@ -304,10 +306,10 @@ impl<C> Machine for SingletonCalls<C> {
                 Some(search) if sent_to.is_none() => search.error.clone(),
                 _ => SingletonError::TimedOut(request.timeout()),
             };
-            self.nodes.remove(&request.singleton);
+            self.nodes.swap_remove(&request.singleton);
             self.answer(id, Err(error));
         }
-        for (name, search) in self.searches.iter_mut() {
+        for (name, search) in &mut self.searches {
             if search.read_at.take_if(|at| *at <= now).is_some() {
                 self.effects.push_back(Effect::Locate(name.clone()));
             }

@@ -25,7 +25,7 @@ impl Journal {
                 *delay = left.min(*delay);
             }
             (Disposition::RetryAfter { delay, .. }, AttemptEnd::Retry { after, .. }) => {
-                *after = Some(left.min(delay))
+                *after = Some(left.min(delay));
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
@@ -27,7 +28,7 @@ pub struct Trace {
     pub cut_short: bool,
     /// The state of each child, by its id.
     #[serde(skip)]
-    pub child_states: BTreeMap<String, JobState>,
+    pub child_states: IndexMap<String, JobState>,
 }
 
 classify! { Trace:

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
@@ -23,7 +24,7 @@ const TRACED_CHILDREN_MAX: usize = 20;
 pub struct FamilyBars<'a> {
     parent: &'a HandlerName,
     entries: BTreeMap<&'a MailSource, Vec<&'a ChildEntry>>,
-    outcomes: BTreeMap<MailSource, Vec<&'a RawValue>>,
+    outcomes: IndexMap<MailSource, Vec<&'a RawValue>>,
 }
 
 fn status(child: &ChildEntry) -> BarStatus {
@@ -125,7 +126,7 @@ impl<'a> FamilyBars<'a> {
 
     /// Fills in `bars` with the details of those jobs that are still in the store.
     pub fn complete(bars: &mut [Bar], jobs: &[FoundJob]) {
-        let jobs: BTreeMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
+        let jobs: IndexMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
         for bar in bars {
             let Some(job) = bar.job.take().and_then(|id| jobs.get(&id)) else { continue };
             (bar.job, bar.subject) = (Some(job.id), Some(job.handler.to_string()));

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::{IndexMap, IndexSet};
+
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
 use super::family::{FamilyBars, arrival};
 use crate::flow::failed_step::FailedStep;
@@ -49,7 +51,7 @@ impl Recording<'_> {
         let (family, steps) =
             (FamilyBars::new(&self.job.handler, self.mailbox, self.steps), located(self.steps));
         let rewinds = self.rewinds(&steps, &family);
-        let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
+        let (mut bars, mut names, mut at_ms) = (Vec::new(), IndexSet::new(), 0);
         for LocatedStep { step, rewinds_from, work, .. } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
@@ -190,7 +192,7 @@ impl Recording<'_> {
     /// that were read.
     fn signals(&self) -> Vec<Bar> {
         let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
-        let mut answers = BTreeMap::<MailSource, usize>::new();
+        let mut answers = IndexMap::<MailSource, usize>::new();
         for answer in self.steps.iter().filter_map(arrival) {
             *answers.entry(answer.source).or_default() += 1;
         }

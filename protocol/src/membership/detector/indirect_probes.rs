@@ -1,8 +1,9 @@
 //! Tracks the indirect probes that this node sends on behalf of other members.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::id::NodeId;
 use crate::membership::bounds::RELAYS_MAX;
@@ -20,7 +21,7 @@ pub(super) struct Requester {
 /// The indirect probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct IndirectProbes {
-    by_seq: BTreeMap<u32, IndirectProbe>,
+    by_seq: IndexMap<u32, IndirectProbe>,
 }
 
 #[derive(Debug)]
@@ -63,7 +64,7 @@ impl IndirectProbes {
     /// Completes the probe that `by` answered, and returns its requester.
     pub(super) fn answered(&mut self, seq: u32, by: &NodeId) -> Option<Requester> {
         self.by_seq.get(&seq).filter(|relay| relay.target == *by)?;
-        self.by_seq.remove(&seq).map(|relay| relay.asker)
+        self.by_seq.swap_remove(&seq).map(|relay| relay.asker)
     }
 
     /// Removes expired probes, and returns the requesters whose nack is due.

@@ -3,9 +3,12 @@
 //! Such a member still counts as alive if it answers indirect probes or TCP pings, but the hints
 //! that this node sends it by datagram do not arrive.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
 
 use crate::id::{Generation, NodeId, Owner};
+use crate::sort::CollectOrdered;
 
 /// The number of consecutive unanswered pings after which a member counts as silent. With 10 %
 /// datagram loss, that happens to one probe in 4,000.
@@ -14,7 +17,7 @@ const SILENT_PINGS: u32 = 5;
 /// The number of consecutive unanswered pings for each member.
 #[derive(Debug, Default)]
 pub(super) struct MissedPings {
-    misses: BTreeMap<NodeId, (Generation, u32)>,
+    misses: IndexMap<NodeId, (Generation, u32)>,
     has_changed: bool,
 }
 
@@ -28,7 +31,7 @@ impl MissedPings {
 
     pub(super) fn forget(&mut self, node: &NodeId) {
         self.has_changed |=
-            self.misses.remove(node).is_some_and(|(_, misses)| misses >= SILENT_PINGS);
+            self.misses.swap_remove(node).is_some_and(|(_, misses)| misses >= SILENT_PINGS);
     }
 
     pub(super) fn take_change(&mut self) -> Option<BTreeSet<Owner>> {
@@ -36,7 +39,7 @@ impl MissedPings {
             let silent = self.misses.iter().filter(|(_, (_, misses))| *misses >= SILENT_PINGS);
             silent
                 .map(|(node, &(generation, _))| Owner { node: node.clone(), generation })
-                .collect()
+                .collect_ordered()
         })
     }
 }

@@ -3,8 +3,10 @@
 //! One probe starts in each protocol period. Its timeout depends on the target: one period on a
 //! fast link and several on a slow one, so a round trip may take longer than a period.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::bounds::CONNECT_TIMEOUT;
 use crate::id::{Incarnation, NodeId};
@@ -52,7 +54,7 @@ impl PendingProbe {
 /// The probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
-    by_seq: BTreeMap<u32, PendingProbe>,
+    by_seq: IndexMap<u32, PendingProbe>,
     latest: u32,
     pings: VecDeque<(u32, NodeId, Instant)>,
 }
@@ -119,7 +121,7 @@ impl Probes {
         let is_answer = self.by_seq.get(&seq).is_some_and(|probe| {
             probe.target == by.node && probe.process.generation <= by.generation
         });
-        is_answer && self.by_seq.remove(&seq).is_some()
+        is_answer && self.by_seq.swap_remove(&seq).is_some()
     }
 
     /// Returns the sequence number of the probe that the TCP ping `id` belongs to.
@@ -150,7 +152,7 @@ impl Probes {
     /// Removes and returns a probe that has timed out.
     pub(super) fn take_failed(&mut self, now: Instant) -> Option<PendingProbe> {
         let seq = *self.by_seq.iter().find(|(_, probe)| probe.ends <= now)?.0;
-        self.by_seq.remove(&seq)
+        self.by_seq.swap_remove(&seq)
     }
 
     pub(super) fn next_at(&self) -> Option<Instant> {

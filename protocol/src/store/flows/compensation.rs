@@ -175,7 +175,8 @@ fn leave<R: CompensationRows>(rows: &mut R, seq: R::Seq, flow: JobId) -> Result<
 /// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
 /// releases its hold and advances the flows that wait for it.
 fn advance<R: CompensationRows>(rows: &mut R, job: JobId) -> Result<(), R::Error> {
-    let mut flows = BTreeSet::from([job]);
+    let mut flows = BTreeSet::new();
+    flows.insert(job);
     while let Some(flow) = flows.pop_first() {
         match rows.first_wait(flow)? {
             Some(UndoWait::Descendant) => {}

@@ -1,9 +1,10 @@
 //! The requests with which operators find and inspect [actors](crate::store::actors::turns::requests). They only read, and each
 //! touches a bounded number of rows.
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use crate::id::{HandlerName, JobId};
+use crate::sort::IntoSorted;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
@@ -43,11 +44,11 @@ impl ListKeys {
         &self,
         keys: impl IntoIterator<Item = (KeyPosition, bool)>,
     ) -> Vec<(KeyPosition, bool)> {
-        let mut merged = BTreeMap::<_, bool>::new();
+        let mut merged = IndexMap::<_, bool>::new();
         for (key, may_be_actor) in keys {
             *merged.entry(key).or_default() |= may_be_actor;
         }
-        merged.into_iter().take(self.max).collect()
+        merged.into_sorted().into_iter().take(self.max).collect()
     }
 }
 

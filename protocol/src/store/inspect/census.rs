@@ -148,7 +148,7 @@ pub struct Lane {
 }
 
 /// A set of jobs that a store can read from an index without scanning other jobs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CensusPart {
     /// A lane's queued jobs.
     Queued,

@@ -1,9 +1,9 @@
 //! Explains why a job is not running.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::jobs::JobSummary;
@@ -11,6 +11,7 @@ use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::job::encoding::Suspension;
 use crate::job::obstacle::Obstacle;
+use crate::sort::IntoSorted;
 use crate::store::flows::steps::StepRecord;
 use crate::store::limits::rules::LimitScope;
 use crate::store::nodes::reports::NodeStatus;
@@ -107,7 +108,7 @@ impl WaitReason {
             JobState::Claimed => job.owner.as_ref() == Some(&status.node),
             _ => false,
         };
-        let mut obstacles = BTreeMap::new();
+        let mut obstacles = IndexMap::new();
         for NodeStatus { node, exclusions, .. } in nodes.iter().filter(matters) {
             for (jobs, obstacle) in exclusions {
                 if jobs.includes(&job.tenant, &job.handler, queue) {
@@ -116,7 +117,7 @@ impl WaitReason {
             }
         }
         let wait = |(obstacle, node): (_, &NodeId)| Self::Node { node: node.clone(), obstacle };
-        obstacles.into_iter().map(wait).collect()
+        obstacles.into_sorted().into_iter().map(wait).collect()
     }
 }
 

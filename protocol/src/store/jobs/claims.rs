@@ -25,6 +25,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::affinity::{Claimed, ReservedRange, SKIPPED_JOBS_MAX, SKIPPED_TENANTS_MAX};
 use super::attempts::Finish;
 use super::queues::HandlerQueue;
@@ -137,7 +139,7 @@ pub struct ClaimRotation {
     /// several times.
     has_selected: bool,
     /// The unfinished round of each priority.
-    rounds: BTreeMap<i16, UnfinishedRound>,
+    rounds: IndexMap<i16, UnfinishedRound>,
     /// The jobs that the last claim found to be reserved for other nodes.
     left: Vec<ReservedRange>,
 }
@@ -172,7 +174,7 @@ impl ClaimRotation {
         now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
-        let (taken, known, reserved) = (Vec::new(), BTreeMap::new(), Reserved::default());
+        let (taken, known, reserved) = (Vec::new(), IndexMap::new(), Reserved::default());
         let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
         if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
@@ -232,7 +234,7 @@ impl ClaimRotation {
         level: &Level<D::Handler>,
         max: usize,
     ) -> Result<(), D::Error> {
-        let mut resumed = self.rounds.remove(&level.priority);
+        let mut resumed = self.rounds.swap_remove(&level.priority);
         while claim.taken.len() < max {
             let room = max - claim.taken.len();
             let tenants = claim.tenants(level, resumed.as_ref(), room)?;
@@ -311,7 +313,7 @@ struct ClaimSelection<'a, D> {
     now_ms: u64,
     taken: Vec<u64>,
     /// The taken jobs by tenant. The store still lists them as due.
-    known: BTreeMap<Tenant, HashSet<u64>>,
+    known: IndexMap<Tenant, HashSet<u64>>,
     reserved: Reserved,
 }
 
@@ -498,7 +500,7 @@ pub(crate) struct InMemory<'a> {
     pub(crate) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
     pub(crate) any: &'a BTreeMap<HandlerQueue, DueSet>,
     /// The affinity of each job that has a routing key.
-    pub(crate) keyed: &'a BTreeMap<u64, NodeId>,
+    pub(crate) keyed: &'a IndexMap<u64, NodeId>,
     pub(crate) node: &'a NodeId,
     /// The tenant and handler pairs whose jobs are excluded.
     pub(crate) except: &'a BlockedKinds,
@@ -749,7 +751,7 @@ mod tests {
             let except = ClaimFilter { tenants, ..ClaimFilter::default() };
             let none = BlockedKinds::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
-            let (keyed, skipped) = (&BTreeMap::new(), &BTreeSet::new());
+            let (keyed, skipped) = (&IndexMap::new(), &BTreeSet::new());
             let mut due = InMemory { own, any, keyed, node, except: &none, skipped };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
@@ -875,7 +877,7 @@ mod tests {
         let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
-        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
+        let keyed: &IndexMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
         let (except, skipped) = (&BlockedKinds::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });

@@ -15,12 +15,14 @@ mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use indexmap::IndexMap;
+
 use self::tables::bursts::Bursts;
 use self::tables::compensation::Unwindings;
 use self::tables::edges::DependencyGraph;
 use self::tables::jobs::{SerialKey, TableRow, UniqueKey};
 use self::tables::limits::LimitState;
-use self::tables::sets::remove_from;
+use self::tables::sets::{remove_from, remove_from_hashed};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
 use super::inspect::census::Counts;
@@ -61,17 +63,17 @@ pub struct JobTable {
     next_seq: u64,
     counts: Counts,
     /// The sets of handlers that were registered.
-    sets: BTreeMap<HandlersDigest, HandlerSet>,
+    sets: IndexMap<HandlersDigest, HandlerSet>,
     /// The default options that nodes have registered for each handler, oldest first.
-    defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
+    defaults: IndexMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
     /// The handlers of each node's newest generation.
-    handlers: BTreeMap<NodeId, HandlerSet>,
+    handlers: IndexMap<NodeId, HandlerSet>,
     /// The number of slots of each node's newest generation.
-    slots: BTreeMap<NodeId, u32>,
+    slots: IndexMap<NodeId, u32>,
     /// How each node's lease will end, if the node has declared that in advance.
-    declared_ends: BTreeMap<NodeId, LeaseEnd>,
+    declared_ends: IndexMap<NodeId, LeaseEnd>,
     /// The strikes of each node's expired lease.
-    strikes: BTreeMap<NodeId, Strikes>,
+    strikes: IndexMap<NodeId, Strikes>,
     /// The last renewal time, drain request and report of each node whose lease has not ended.
     notes: BTreeMap<NodeId, tables::nodes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
@@ -93,7 +95,7 @@ pub struct JobTable {
     /// The queued crash suspects.
     suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a routing key.
-    keyed: BTreeMap<u64, NodeId>,
+    keyed: IndexMap<u64, NodeId>,
     /// The rotation that decides which tenant a claim serves next.
     rotation: ClaimRotation,
     /// The scheduled and failed jobs, by lane and due time.
@@ -113,7 +115,7 @@ pub struct JobTable {
     /// The unfinished jobs of each serial key: the front job, then the others in insertion order.
     serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
     /// The unfinished timers of each actor.
-    timers: BTreeMap<SerialKey, BTreeSet<u64>>,
+    timers: IndexMap<SerialKey, BTreeSet<u64>>,
     /// The jobs that wait for other jobs or are parked, by lane.
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// The dependency edges between jobs.
@@ -297,7 +299,7 @@ impl JobTable {
             remove_from(&mut self.serial, &key, &(row.is_behind, seq));
         }
         if let Some(key) = row.timer_key() {
-            remove_from(&mut self.timers, &key, &seq);
+            remove_from_hashed(&mut self.timers, &key, &seq);
         }
         match row.state {
             _ if row.is_parked => {
@@ -309,7 +311,7 @@ impl JobTable {
             }
             JobState::Queued => {
                 self.suspects.remove(&seq);
-                self.keyed.remove(&seq);
+                self.keyed.swap_remove(&seq);
                 let (of, job) = (HandlerQueue::of(&row.spec), row.due_job(seq));
                 remove_due(&mut self.due, &of, row.spec.priority, &job);
                 let of = (row.affinity.clone(), of);

@@ -8,6 +8,7 @@ use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use serde::Serialize;
@@ -399,7 +400,7 @@ impl<'a> ClaimRow<'a> {
             max: (*max).min(CLAIM_MAX),
             start: (*start).min(CLAIM_MAX),
             weight,
-            weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
+            weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect_ordered(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
             queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::encoding::Suspension;
 use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::inspect::search::{
@@ -449,9 +450,11 @@ impl Operation for Describe {
                 seqs.collect::<rusqlite::Result<_>>()?
             }
             Self::Prerequisites { of, max } => related(tx, PREREQUISITES, of, *max)?,
-            Self::Dependants { of, max } => {
-                BTreeSet::from_iter(related(tx, DEPENDANTS, of, *max)?).into_iter().collect()
-            }
+            Self::Dependants { of, max } => related(tx, DEPENDANTS, of, *max)?
+                .into_iter()
+                .collect_ordered::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
         };
         let mut bodies = tx.connection.prepare_cached(BODY)?;
         let found = |seq: i64| {

@@ -2,6 +2,7 @@
 
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::job::handlers::{HandlerSet, HandlersDigest};
+use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{QueueSet, unless_default};
 use rusqlite::OptionalExtension;
 
@@ -35,7 +36,7 @@ pub(crate) fn queues_of(tx: &Tx<'_>, digest: HandlersDigest) -> rusqlite::Result
         tx.connection.prepare_cached("SELECT queues FROM set_queues WHERE digest = ?1")?;
     let names: Option<String> = read.query_row([number(digest.0)], |row| row.get(0)).optional()?;
     let names = names.iter().flat_map(|names| names.split(' '));
-    Ok(names.filter_map(|name| QueueName::new(name).ok()).map(unless_default).collect())
+    Ok(names.filter_map(|name| QueueName::new(name).ok()).map(unless_default).collect_ordered())
 }
 
 /// Returns `rows` without the lanes that belong to the `closed` queues.

@@ -24,7 +24,7 @@ impl Dispatcher {
     /// Sets the batch handlers of a new dispatcher.
     #[must_use]
     pub fn with_chunks(mut self, mut rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
-        for (handler, rule) in rules.iter_mut() {
+        for (handler, rule) in &mut rules {
             // A chunk larger than the handler's concurrency limit could never fill.
             let limit = self.deque.gates().concurrency_of(handler).unwrap_or(u32::MAX);
             rule.max_jobs = rule.max_jobs.min(limit as usize);

@@ -1,8 +1,9 @@
 //! Accepts new jobs, plans their inserts and processes the results.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::{Dispatcher, InsertPlan};
 use crate::dispatch::deque::order::DequeEntry;
@@ -10,6 +11,7 @@ use crate::dispatch::placement::EnqueueRefusal;
 use crate::id::{FencingToken, Generation, NodeId, Tenant};
 use crate::job::obstacle::Obstacle;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
+use crate::sort::IntoSorted;
 use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -169,7 +171,7 @@ impl Dispatcher {
         }
         let (mut entries, mut without_space) = (Vec::new(), Vec::new());
         // Delayed jobs get a nudge of their own, so that the node learns their due time.
-        let mut nudges = BTreeMap::<(NodeId, bool), Nudge>::new();
+        let mut nudges = IndexMap::<(NodeId, bool), Nudge>::new();
         for (plan, outcome) in plans.into_iter().zip(outcomes) {
             let is_placed_here = plan.affinity == self.owner.node;
             // An earlier query could overtake the insert on another connection.
@@ -215,7 +217,7 @@ impl Dispatcher {
                 None => {}
             }
         }
-        for ((node, _), nudge) in nudges {
+        for ((node, _), nudge) in nudges.into_sorted() {
             if self.roles.is_member(&node) {
                 self.nudge(now, node, nudge);
             } else {

@@ -1,8 +1,9 @@
 //! Decides whether a job is allowed to start on this node. A job that is not allowed to start is
 //! released to the store.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::{Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
@@ -182,7 +183,7 @@ impl Dispatcher {
             return;
         }
         // Release the newer jobs too, or they would overtake the oldest.
-        let jobs: BTreeMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
+        let jobs: IndexMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
         let entries = self.deque.take_where(|entry| jobs.contains_key(&entry.job.spec.id));
         let priority = entries.iter().map(|it| it.job.spec.priority).fold(i16::MIN, i16::max);
         let with_reason = |entry: DequeEntry| {

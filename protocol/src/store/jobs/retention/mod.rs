@@ -16,7 +16,7 @@ use self::requests::{ListEnded, Prune, PruneListed};
 use self::sweeps::{PruneCandidate, RetentionRule, message_age, rule_for};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::bounds::PRUNE_MAX;
 use crate::time::Instant;
 
@@ -90,7 +90,7 @@ impl Pruner {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
-            let mut ages: BTreeSet<_> = ages.chain([default]).collect();
+            let mut ages: BTreeSet<_> = ages.chain([default]).collect_ordered();
             // Messages to actors have a minimum retention period, and a sweep visits each job only
             // once. Messages that are too young for one sweep therefore need another sweep at a
             // greater age.

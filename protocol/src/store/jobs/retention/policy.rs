@@ -17,6 +17,7 @@ use super::periods::Retention;
 use super::sweeps::{PruneCandidate, RetentionRule, check_rule, final_state, rule_for};
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;
+use crate::sort::CollectOrdered;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::limits::rules::excerpt;
@@ -215,7 +216,7 @@ impl Policy {
         for declaration in &mut self.declarations {
             declaration.nodes.remove(node);
         }
-        let nodes = BTreeMap::from([(node.clone(), None)]);
+        let nodes = [(node.clone(), None)].into_iter().collect_ordered();
         match self.declarations.iter_mut().find(|it| it.periods == *periods) {
             Some(same) => same.nodes.extend(nodes),
             None => {
@@ -291,10 +292,11 @@ impl Policy {
             rules.entry(state.name().into()).or_insert(StoredRule { age, is_default: true });
         }
         let status = |(selector, StoredRule { age, is_default }): (String, StoredRule)| {
-            let ages: BTreeSet<_> = self.declared(&selector).map(|(_, age)| age).collect();
+            let ages: BTreeSet<_> = self.declared(&selector).map(|(_, age)| age).collect_ordered();
             let nodes = self.declared(&selector).filter(|_| ages.len() > 1);
-            let disagreement =
-                BTreeMap::from_iter(nodes.map(|(node, age)| (node.clone(), ms(age))));
+            let disagreement = nodes
+                .map(|(node, age)| (node.clone(), ms(age)))
+                .collect_ordered::<BTreeMap<_, _>>();
             RetentionStatus { selector, age_ms: ms(age), is_default, disagreement }
         };
         rules.into_iter().map(status).collect()

@@ -20,7 +20,7 @@ use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::QueueName;
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::bounds::{CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
@@ -357,7 +357,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
         }
-        let used: BTreeSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
+        let used: BTreeSet<usize> =
+            taken.iter().flat_map(|it| &it.gates).copied().collect_ordered();
         let mut scarce = rivals.contested;
         for at in used {
             let reading = &meter.readings[at];

@@ -8,6 +8,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::IndexMap;
+
 use super::meter::{GateRows, GateUsage};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
@@ -77,7 +79,7 @@ pub fn first_queued<D: DueJobs>(
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The sorted rivals at each gate checked so far.
-    at_gate: BTreeMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
+    at_gate: IndexMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
     /// The gates at which the claim has left a permit for a rival.
     pub(super) contested: BTreeSet<usize>,
     /// The lanes for which the claim has left permits, each with its first job.

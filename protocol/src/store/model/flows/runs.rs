@@ -127,8 +127,8 @@ impl Apply<Rewind> for JobTable {
         }
         let discarded = self.change(seq, |row| {
             row.run += 1;
-            let discarded = row.steps.split_off(&m.from);
-            discarded
+
+            row.steps.split_off(&m.from)
         });
         self.discard(now, seq, discarded.unwrap_or_default());
         self.nudge_for(Some(seq));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::id::QueueName;
 use crate::job::encoding::Halted;
+use crate::sort::CollectOrdered;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::inspect::census::*;
@@ -135,7 +136,7 @@ impl Apply<ReadBasis> for JobTable {
     fn apply(&mut self, now: StoreTime, ReadBasis: &ReadBasis) -> StoreResult<CensusBasis> {
         let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
         let sets: BTreeSet<_> =
-            live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect();
+            live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect_ordered();
         let rules = self.gates.rules.statuses().into_iter().rev().take(RULES_MAX);
         let rule = |LimitStatus { target, limit, is_default, .. }| SetLimit {
             target,
@@ -164,7 +165,7 @@ impl Apply<ListLanes> for JobTable {
             has_queued: self.due.contains_key(of),
             has_later: self.later.contains_key(of) || self.behind.contains_key(of),
         };
-        Ok(all.collect::<BTreeMap<_, _>>().into_iter().take(LANES_MAX).map(lane).collect())
+        Ok(all.collect_ordered::<BTreeMap<_, _>>().into_iter().take(LANES_MAX).map(lane).collect())
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::id::{NodeId, QueueName};
 use crate::job::JobState;
 use crate::job::encoding::Suspension;
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::inspect::search::{
@@ -149,7 +149,7 @@ impl Apply<Describe> for JobTable {
             Describe::Dependants { of, max } => {
                 let dependants = self.seqs.get(of).and_then(|seq| self.edges.awaited_by.get(seq));
                 let seqs = dependants.into_iter().flatten().map(|(seq, _)| *seq).take(*max);
-                seqs.collect::<BTreeSet<_>>().into_iter().collect()
+                seqs.collect_ordered::<BTreeSet<_>>().into_iter().collect()
             }
         };
         let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));

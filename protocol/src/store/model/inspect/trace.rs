@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::id::JobId;
+use crate::sort::CollectOrdered;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::MailSource;
@@ -35,7 +36,7 @@ impl Apply<ReadStepTimes> for JobTable {
                 },
             )
         };
-        Ok(self.rows[seq].steps.iter().map(times).collect())
+        Ok(self.rows[seq].steps.iter().map(times).collect_ordered())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Records and applies the [defaults of handlers](crate::store::jobs::defaults) in the in-memory table.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+
+use indexmap::IndexMap;
 
 use crate::id::{HandlerName, Owner};
 use crate::job::handlers::HandlerSet;
@@ -36,9 +37,9 @@ impl JobTable {
     /// Records the handler defaults of a newly registered node, and applies them to the jobs that
     /// were inserted before any defaults were known.
     pub(crate) fn record_defaults(&mut self, owner: &Owner, handlers: &HandlerSet) {
-        let mut first = BTreeMap::new();
+        let mut first = IndexMap::new();
         for (name, defaults) in handlers.defaults() {
-            let mut all = self.defaults.remove(name).unwrap_or_default();
+            let mut all = self.defaults.swap_remove(name).unwrap_or_default();
             if all.is_empty() {
                 first.insert(name, defaults.clone());
             }

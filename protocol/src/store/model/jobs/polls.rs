@@ -1,10 +1,13 @@
 //! Executes the requests that find the next due job, and unserved handlers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::id::HandlerName;
 use crate::job::handlers::HandlerSet;
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
@@ -31,7 +34,7 @@ impl Apply<NextDue> for JobTable {
         let highest = levels.iter().map(|(_, level)| *level).max();
         let due = levels.iter().filter_map(|(of, _)| self.due.get(*of).zip(highest));
         let heads = due.flat_map(|(due, level)| due.heads(level, None).take(LISTED_TENANTS_MAX));
-        let tenants: BTreeSet<_> = heads.map(|head| head.tenant).collect();
+        let tenants: BTreeSet<_> = heads.map(|head| head.tenant).collect_ordered();
         let tenants = tenants.into_iter().take(LISTED_TENANTS_MAX).collect();
         Ok(Upcoming { due_in, highest, tenants })
     }
@@ -40,7 +43,7 @@ impl Apply<NextDue> for JobTable {
 impl Apply<Unserved> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Unserved) -> StoreResult<Vec<UnservedHandler>> {
         let sets: Vec<&HandlerSet> = m.by.iter().filter_map(|d| self.sets.get(d)).collect();
-        let mut waiting = BTreeMap::<&HandlerName, u64>::new();
+        let mut waiting = IndexMap::<&HandlerName, u64>::new();
         let due = self.due.iter().map(|(of, jobs)| (of, jobs.len()));
         let later = self.later.iter().map(|(of, jobs)| (of, jobs.len()));
         let behind = self.behind.iter().map(|(of, jobs)| (of, jobs.len()));
@@ -49,6 +52,10 @@ impl Apply<Unserved> for JobTable {
                 *waiting.entry(&of.handler).or_default() += jobs as u64;
             }
         }
-        Ok(waiting.into_iter().filter_map(|(name, jobs)| m.entry(name.clone(), jobs)).collect())
+        Ok(waiting
+            .into_sorted()
+            .into_iter()
+            .filter_map(|(name, jobs)| m.entry(name.clone(), jobs))
+            .collect())
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::id::{JobId, QueueName};
 use crate::job::handlers::HandlerSet;
+use crate::sort::CollectOrdered;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::queues::{
@@ -68,7 +69,7 @@ impl Apply<WasQueueUsed> for JobTable {
 impl Apply<ListQueues> for JobTable {
     fn apply(&mut self, _: StoreTime, ListQueues: &ListQueues) -> StoreResult<Vec<QueueStatus>> {
         let mut waiting: BTreeMap<QueueName, u64> =
-            self.paused.keys().map(|queue| (queue.clone(), 0)).collect();
+            self.paused.keys().map(|queue| (queue.clone(), 0)).collect_ordered();
         let due = self.due.iter().map(|(of, jobs)| (of, jobs.len()));
         let later = self.later.iter().map(|(of, jobs)| (of, jobs.len()));
         let behind = self.behind.iter().map(|(of, jobs)| (of, jobs.len()));

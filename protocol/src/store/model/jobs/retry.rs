@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::id::JobId;
 use crate::job::encoding::TimerOrigin;
 use crate::job::{FinalCause, JobState};
-use crate::sort::OrderBy;
+use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::retry::{
@@ -120,7 +120,7 @@ impl Apply<CancelledDependants> for JobTable {
             let has_failed = edge.must_succeed && row.cause == Some(FinalCause::DependencyFailed);
             has_failed.then_some((*seq, row.spec.id))
         });
-        Ok(cancelled.collect::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
+        Ok(cancelled.collect_ordered::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
     }
 }
 

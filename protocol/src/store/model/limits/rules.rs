@@ -1,9 +1,11 @@
 //! Executes the requests that change and list the rules of mesh-wide limits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+
 use crate::job::JobState;
+use crate::sort::IntoSorted;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::gates::Names;
@@ -48,7 +50,7 @@ impl Apply<ListLimits> for JobTable {
         let rules = &self.gates.rules;
         let mut statuses = rules.statuses();
         for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {
-            let mut jobs = BTreeMap::<&str, (u64, u64)>::new();
+            let mut jobs = IndexMap::<&str, (u64, u64)>::new();
             let (mut counted, max) = (0, list.waiting_max.map_or(u64::MAX, u64::from));
             for row in self.rows.values() {
                 let is_held = matches!(row.state, JobState::Claimed | JobState::Running);
@@ -59,7 +61,7 @@ impl Apply<ListLimits> for JobTable {
                     *(if is_held { in_use } else { waiting }) += 1;
                 }
             }
-            for (name, (in_use, waiting)) in jobs {
+            for (name, (in_use, waiting)) in jobs.into_sorted() {
                 rules.tally(&mut statuses, (scope, name), in_use, waiting);
             }
             list.mark(&mut statuses, counted);

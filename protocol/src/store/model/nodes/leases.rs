@@ -24,7 +24,7 @@ impl Apply<Register> for JobTable {
             return Err(StoreError::Taken(m.node.clone(), Generation(previous)));
         }
         let generation = next_generation(previous, m.at_least)?;
-        if let Some(strikes) = self.strikes.remove(&m.node).filter(|_| !m.ended) {
+        if let Some(strikes) = self.strikes.swap_remove(&m.node).filter(|_| !m.ended) {
             self.withdraw_strikes(strikes);
         }
         let end = LeaseEnd::of_registration(m.ended);
@@ -47,7 +47,7 @@ impl Apply<Register> for JobTable {
         self.slots.insert(m.node.clone(), m.slots);
         let notes = NodeNotes { renewed_ms: now.unix_ms, ..NodeNotes::default() };
         self.notes.insert(m.node.clone(), notes);
-        self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults([].into()));
+        self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults(Default::default()));
         self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
         Ok(Registered {
             generation,

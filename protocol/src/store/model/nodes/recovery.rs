@@ -24,7 +24,7 @@ impl JobTable {
         });
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
-        let end = self.declared_ends.remove(node).unwrap_or(end);
+        let end = self.declared_ends.swap_remove(node).unwrap_or(end);
         if let Some(notes) = self.notes.remove(node) {
             self.departed.insert(node.clone(), (notes.renewed_ms, end));
         }

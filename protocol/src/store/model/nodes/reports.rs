@@ -75,8 +75,8 @@ impl Apply<ForgetNodes> for JobTable {
         for node in unused.keys() {
             self.departed.remove(node);
             self.nodes.remove(node);
-            self.handlers.remove(node);
-            self.slots.remove(node);
+            self.handlers.swap_remove(node);
+            self.slots.swap_remove(node);
         }
         Ok(unused.len())
     }

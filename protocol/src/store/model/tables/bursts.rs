@@ -1,9 +1,11 @@
 //! The table's index of debounced jobs.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
+
+use indexmap::IndexMap;
 
 use super::jobs::{TableRow, UniqueKey};
-use super::sets::remove_from;
+use super::sets::remove_from_hashed;
 use crate::id::JobId;
 use crate::job::JobState;
 
@@ -13,9 +15,9 @@ pub(crate) struct Bursts {
     /// The one or two unfinished bursts of each debounce key, in the order in which they run.
     pub(crate) of: HashMap<UniqueKey, Vec<Burst>>,
     /// For each debounce key, the dead jobs that led a burst and that no newer job has replaced.
-    pub(crate) dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
+    pub(crate) dead: IndexMap<UniqueKey, BTreeSet<u64>>,
     /// The finished jobs that each job has replaced.
-    pub(crate) finished: BTreeMap<JobId, BTreeSet<u64>>,
+    pub(crate) finished: IndexMap<JobId, BTreeSet<u64>>,
     /// The jobs that have finished or stopped running since the table was last settled.
     pub(crate) changed: Vec<u64>,
 }
@@ -49,9 +51,9 @@ impl Bursts {
     /// Removes a row from the index when it leaves the table.
     pub(crate) fn remove(&mut self, seq: u64, row: &TableRow) {
         if let Some(key) = key_of_dead_leader(row) {
-            remove_from(&mut self.dead, &key, &seq);
+            remove_from_hashed(&mut self.dead, &key, &seq);
         } else if let Some(by) = row.replaced_by {
-            remove_from(&mut self.finished, &by, &seq);
+            remove_from_hashed(&mut self.finished, &by, &seq);
         }
     }
 }

@@ -1,10 +1,12 @@
 //! The records with which the in-memory table orders the unwinding of flows: holds, undo waits and
 //! undoers. [`crate::store::flows::compensation`] defines them and has the rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
 
 use super::jobs::SerialKey;
-use super::sets::remove_from;
+use super::sets::remove_from_hashed;
 use crate::id::JobId;
 use crate::store::flows::compensation::UndoWait;
 
@@ -14,14 +16,14 @@ const DESCENDANT: u32 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwindings {
-    holds: BTreeMap<JobId, SerialKey>,
-    holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
+    holds: IndexMap<JobId, SerialKey>,
+    holders: IndexMap<SerialKey, BTreeSet<JobId>>,
     /// The jobs that each flow waits for, with their positions.
-    waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    waits: IndexMap<JobId, BTreeSet<(u32, JobId)>>,
     /// The reverse of `waits`: the flows that wait for each job, with the job's position.
-    awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
-    undoers: BTreeMap<u64, Option<SerialKey>>,
-    undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
+    awaited: IndexMap<JobId, BTreeSet<(u32, JobId)>>,
+    undoers: IndexMap<u64, Option<SerialKey>>,
+    undoers_by_key: IndexMap<SerialKey, BTreeSet<u64>>,
     /// The seqs of the stored compensations that have ever died.
     pub(crate) died: BTreeSet<u64>,
 }
@@ -53,8 +55,8 @@ impl Unwindings {
     }
 
     pub(crate) fn release(&mut self, flow: &JobId) -> Option<SerialKey> {
-        let key = self.holds.remove(flow)?;
-        remove_from(&mut self.holders, &key, flow);
+        let key = self.holds.swap_remove(flow)?;
+        remove_from_hashed(&mut self.holders, &key, flow);
         Some(key)
     }
 
@@ -89,9 +91,9 @@ impl Unwindings {
 
     /// Ends all waits for `job`, and returns the flows that were waiting for it.
     pub(crate) fn end_waits_for(&mut self, job: JobId) -> Vec<JobId> {
-        let flows = self.awaited.remove(&job).unwrap_or_default();
+        let flows = self.awaited.swap_remove(&job).unwrap_or_default();
         for (nth, flow) in &flows {
-            remove_from(&mut self.waits, flow, &(*nth, job));
+            remove_from_hashed(&mut self.waits, flow, &(*nth, job));
         }
         flows.into_iter().map(|(_, flow)| flow).collect()
     }
@@ -114,8 +116,8 @@ impl Unwindings {
     }
 
     pub(crate) fn remove_undoer(&mut self, seq: u64) {
-        if let Some(key) = self.undoers.remove(&seq).flatten() {
-            remove_from(&mut self.undoers_by_key, &key, &seq);
+        if let Some(key) = self.undoers.swap_remove(&seq).flatten() {
+            remove_from_hashed(&mut self.undoers_by_key, &key, &seq);
         }
     }
 }

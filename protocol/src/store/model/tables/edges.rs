@@ -39,7 +39,7 @@ impl DependencyGraph {
     pub(crate) fn reopen(&mut self, seq: u64, open: &[u32]) {
         let Some(waits) = self.of.get_mut(&seq) else { return };
         waits.open = open.len();
-        for (nth, edge) in waits.edges.iter_mut() {
+        for (nth, edge) in &mut waits.edges {
             edge.has_ended = open.binary_search(nth).is_err();
         }
     }

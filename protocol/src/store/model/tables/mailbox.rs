@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::sets::remove_from;
+use indexmap::IndexMap;
+
+use super::sets::remove_from_hashed;
 use crate::id::JobId;
 use crate::sort::OrderBy;
 use crate::store::flows::mailbox::{ChildKind, MailSource};
@@ -83,8 +85,8 @@ pub(crate) struct MailEntries {
     next: u64,
     /// The entries of each source except received signals, ordered by the time at which they became
     /// ready.
-    unread: BTreeMap<MailSource, BTreeSet<(Option<u64>, u64)>>,
-    signals: BTreeMap<(MailSource, Arc<str>), u64>,
+    unread: IndexMap<MailSource, BTreeSet<(Option<u64>, u64)>>,
+    signals: IndexMap<(MailSource, Arc<str>), u64>,
     unread_signals: usize,
     compensations: BTreeSet<u64>,
 }
@@ -200,10 +202,10 @@ impl MailEntries {
 
     pub(crate) fn remove(&mut self, nth: u64) -> Option<MailEntry> {
         let entry = self.entries.remove(&nth)?;
-        remove_from(&mut self.unread, &entry.source, &(entry.ready_ms, nth));
+        remove_from_hashed(&mut self.unread, &entry.source, &(entry.ready_ms, nth));
         self.compensations.remove(&nth);
         if let MailContent::Signal { id, is_read, .. } = &entry.content {
-            self.signals.remove(&(entry.source.clone(), id.clone()));
+            self.signals.swap_remove(&(entry.source.clone(), id.clone()));
             self.unread_signals -= usize::from(!is_read);
         }
         Some(entry)
