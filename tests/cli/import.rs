@@ -401,7 +401,7 @@ fn unsupported_input_is_reported_once_and_stores_nothing() {
         (b"[{}] x", "invalid JSON array"),
         (b"[1, 2]", "expected objects"),
         (b"[\n{\"arguments\":\"\xe9\"}]", "line 2: the text is not valid Unicode"),
-        (b"[\r\r\n{\"arguments\":\r\"\xe9\"}]", "line 3: the text is not valid Unicode"),
+        (b"[\r\r\n{\"arguments\":\r\"\xe9\"}]", "line 4: the text is not valid Unicode"),
         (late.as_bytes(), "line 1502: the number of values is 1, but the header on line 1 names 2"),
         (b"a,b\n1,2\n\n1,2,3\n", "line 4: the number of values is 3"),
         (b"a,b\n1,2\n3,\"4\n5,6\n", "line 3: a double quote is not closed"),

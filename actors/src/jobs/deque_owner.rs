@@ -148,7 +148,7 @@ pub struct Setup {
 
 /// The actor that accepts jobs and owns the deque, the node's local run queue.
 ///
-/// Send it an [`Enqueue`](super::enqueue::Enqueue) or a [`Batch`](super::batch::Batch).
+/// Send it an [`Enqueue`](crate::request::enqueue::Enqueue) or a [`Batch`](crate::request::batch::Batch).
 pub struct DequeOwner {
     driver: Driver<Dispatcher>,
     setup: Setup,

@@ -41,7 +41,7 @@ use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::machine::Machine;
-use crate::sort::CollectOrdered;
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 use crate::wire::hint::Hint;
@@ -439,7 +439,7 @@ impl Outcomes {
 
     fn notify_origins(&mut self, now: Instant) {
         self.notify_at = (!self.to_notify.is_empty()).then_some(now + NOTIFY_ORIGINS_EVERY);
-        for (node, jobs) in std::mem::take(&mut self.to_notify) {
+        for (node, jobs) in std::mem::take(&mut self.to_notify).into_sorted() {
             for jobs in jobs.chunks(FINISHED_IDS_MAX) {
                 self.effects
                     .push_back(Effect::NotifyFinished { node: node.clone(), jobs: jobs.to_vec() });

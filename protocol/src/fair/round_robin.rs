@@ -441,7 +441,7 @@ mod tests {
                 prop_assert!(busy.contains_key(&next) && lasts <= QUANTUM && !lasts.is_zero());
                 round.end(&next, us(took), is_more);
                 prop_assert!(round.debt(&next) <= TENANT_DEBT_MAX);
-                busy.remove(&next);
+                busy.swap_remove(&next);
                 // A tenant waits for at most one slice of each of the 6 tenants, in each of the
                 // rounds that it takes to repay the largest debt.
                 for waited in busy.values_mut() {

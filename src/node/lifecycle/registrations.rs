@@ -15,6 +15,7 @@ use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::job::handlers::HandlerSet;
+#[cfg(feature = "postgres-no-provider")]
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 

@@ -146,7 +146,8 @@ async fn fail(Fail(how): Fail, cx: FlowContext) -> Result<Unwritable, JobError> 
         "panic" => panic!("{mark}"),
         "stderr" => return Err(JobError::retry(stderr(&how))),
         "snooze" => {
-            cx.step("poll", async |_| Err(JobError::snooze(HOUR, stderr("snooze")))).await?;
+            cx.step("poll", async |_| Err::<(), _>(JobError::snooze(HOUR, stderr("snooze"))))
+                .await?;
         }
         "constraint" => {
             return Err(JobError::retry(format!(

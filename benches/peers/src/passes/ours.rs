@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use meshwork::passes::{PassRegistry, Spin, };
+use meshwork::passes::{PassRegistry, Spin};
 use meshwork_actors::passes::worker::thread::WorkerThread;
 use tempfile::TempDir;
 

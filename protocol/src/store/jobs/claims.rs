@@ -855,7 +855,7 @@ mod tests {
                 let job = queued.remove(&seq).unwrap();
                 due.any.get_mut(&due.handler).unwrap().remove(0, &job);
                 passed.remove(&job.tenant);
-                for (waiting, others) in passed.iter_mut() {
+                for (waiting, others) in &mut passed {
                     others.push(job.tenant.clone());
                     // Another tenant can be served once in the rest of this round, and once earlier
                     // in the next round.

@@ -25,7 +25,7 @@ pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
         json.deserialize_seq(&mut items).map_err(|e| match e.to_string() {
             _ if e.is_io() => e.into(),
             text if text.starts_with("invalid unicode") || items.undecoded_line.is_some() => {
-                let line = items.undecoded_line.unwrap_or(e.line() as u64);
+                let line = items.undecoded_line.unwrap_or(progress.line.get());
                 io::Error::other(format!("line {line}: {NOT_TEXT}"))
             }
             text => io::Error::other(format!("invalid JSON array: {text}")),

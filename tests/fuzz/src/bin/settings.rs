@@ -5,8 +5,8 @@
 use std::io::Write;
 
 use libfuzzer_sys::fuzz_target;
-use meshwork::{Mesh, MeshBuilder};
 use meshwork::setup::SettingError;
+use meshwork::{Mesh, MeshBuilder};
 use tempfile::NamedTempFile;
 
 fn read(bytes: &[u8]) -> Result<MeshBuilder, SettingError> {
