@@ -351,10 +351,11 @@ async fn check(store: Store) {
         [open.api.find("status=succeeded").await, open.api.find("status=dead").await].concat();
     let shown = read_all(&open.api, &jobs, &finished).await.concat();
     for location in LOCATIONS.into_iter().chain(FAULTS) {
-        // The result that cannot be read back is never stored.
+        // A result that cannot be read back is never stored, and no route shows the payload of a
+        // signal that its flow has not received.
         assert_eq!(
             shown.contains(&marker(location)),
-            location != "read",
+            !["read", "signal"].contains(&location),
             "the marker `{location}`"
         );
     }

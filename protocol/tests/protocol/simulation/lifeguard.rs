@@ -24,7 +24,7 @@ fn false_deaths(parts: Parts) -> u64 {
         swim: SwimConfig::default(),
         parts,
     };
-    (1..=sized(1, 3)).map(|seed| run(&cluster, seed, &mut |_| {}).false_positives).sum()
+    (1..=3).map(|seed| run(&cluster, seed, &mut |_| {}).false_positives).sum()
 }
 
 #[test]
