@@ -13,7 +13,7 @@ use super::error::JobError;
 /// does not need to be `Send`. Register the function with [`MeshBuilder::job`](crate::MeshBuilder::job).
 /// See [`JobContext`] for an example.
 ///
-/// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`] to change that. If
+/// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`](crate::JobOptions) to change that. If
 /// the handler panics, or no node can deserialize the job's arguments, the job is not retried
 /// automatically. It stays dead until you call [`Mesh::retry`](crate::MeshHandle::retry).
 #[diagnostic::on_unimplemented(

@@ -132,7 +132,7 @@ impl JobContext {
     /// This call is cheap and does not wait for the store. Once per second, the node writes the latest
     /// report of every handler in one batch. Reporting is best effort: a report is lost if that write
     /// fails, and may be lost if the job finishes right after making it. An async handler's last report
-    /// before a [sleep](Self::sleep) or a snooze is written at once.
+    /// before a flow's sleep or a snooze is written at once.
     ///
     /// # Examples
     ///

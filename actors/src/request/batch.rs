@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn position_in_a_batch_retrieves_the_typed_ticket_of_its_job() {
         let mut batch = Batch::new().with(Add(1, 2));
-        let greet = batch.push(&Greet("Ada".into()));
+        let greet = batch.push(Greet("Ada".into()));
         let add = batch.push(Enqueue::new(&Add(3, 4)));
         let jobs = batch.into_jobs().unwrap();
         assert_eq!(
