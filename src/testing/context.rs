@@ -276,7 +276,7 @@ fn next_run(cx: &JobContext) -> JobContext {
 }
 
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {
-    let stored = UntypedEnqueue::new(J::NAME, job).map_err(JobError::permanent)?;
+    let stored = Enqueue::new(job).into_untyped().map_err(JobError::permanent)?;
     decode(&stored.arguments)
         .map_err(|e| JobError::permanent(format!("failed to deserialize the job's arguments: {e}")))
 }

@@ -38,6 +38,7 @@ use crate::runtime::traces;
 /// | Failure | Result |
 /// |---|---|
 /// | The arguments exceed 1 MiB. | The job is rejected with [`EnqueueError::ArgumentsTooLarge`]. |
+/// | JSON would change the arguments, as it turns `Some(None)` into `None`. | The job is rejected with [`EnqueueError::NotJson`]. |
 /// | The handler returns an error. | The job is retried. By default it has 5 attempts, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
 /// | An attempt times out (after 15 minutes by default). | The handler is dropped at its next `.await`, and the job is retried. |
 /// | The handler panics, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
@@ -135,7 +136,6 @@ pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
     has_explicit_id: bool,
     has_explicit_tenant: bool,
-    is_lossy: bool,
     job: PhantomData<fn() -> J>,
 }
 
@@ -198,13 +198,14 @@ impl<J: Job> Enqueue<J> {
     /// The job belongs to the default tenant, has priority 0, is due immediately, and uses its
     /// handler's retry options.
     pub fn new(job: &J) -> Self {
-        let request = UntypedEnqueue::new(J::NAME, job);
-        let is_lossy = request.as_ref().is_ok_and(|it| check_options(job, &it.arguments).is_err());
+        let request = UntypedEnqueue::new(J::NAME, job).and_then(|request| {
+            let checked = check_options(job, &request.arguments);
+            checked.map(|()| request).map_err(|error| EnqueueError::NotJson(error.to_string()))
+        });
         let new = Self {
             request,
             has_explicit_id: false,
             has_explicit_tenant: false,
-            is_lossy,
             job: PhantomData,
         };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
@@ -560,12 +561,6 @@ impl<J: Job> Enqueue<J> {
     #[doc(hidden)]
     pub fn request(&self) -> Option<&UntypedEnqueue> {
         self.request.as_ref().ok()
-    }
-
-    /// Returns `true` if a `Some` in the arguments would be read back from JSON as `None`.
-    #[doc(hidden)]
-    pub fn is_lossy(&self) -> bool {
-        self.is_lossy
     }
 
     /// Returns `true` if the job has an explicit id or a unique key, so that other producers could

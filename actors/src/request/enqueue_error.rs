@@ -66,7 +66,7 @@ pub enum EnqueueError {
          large data elsewhere and pass a reference to it"
     )]
     ArgumentsTooLarge(usize),
-    /// The arguments cannot be serialized as JSON. Contains the serializer's error message.
+    /// The arguments cannot be serialized as JSON, or JSON would change them. Contains the reason.
     #[error("the arguments cannot be serialized{AS_JSON}{0}")]
     NotJson(String),
     /// `max_attempts` is 0, but a job needs at least one attempt.

@@ -31,7 +31,8 @@ pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> 
         && count(&decoded)?.somes < before.somes
     {
         let problem =
-            "a `Some` whose content is written as null, such as `Some(())`, becomes `None`";
+            "a `Some` whose content is written as null, such as `Some(None)` or `Some(())`, \
+             becomes `None`; use an enum instead";
         return Err(ser::Error::custom(problem));
     }
     Ok(())

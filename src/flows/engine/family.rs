@@ -135,12 +135,6 @@ fn prepare_step_jobs<J: Job>(
         return Err(refuse("a newer job could replace this one; remove its debounce key"));
     }
     let place = |(nth, job): (usize, Enqueue<J>)| {
-        if job.is_lossy() {
-            return Err(refuse(
-                "a `Some` whose content is written as null, such as `Some(None)`, becomes \
-                 `None`; pass arguments that JSON can represent",
-            ));
-        }
         let job = job.into_child(step_job_id(as_parent(cx), &source, nth), &own.tenant);
         let job = cx.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
         bytes += job.spec.arguments.len();

@@ -133,8 +133,6 @@ async fn children_and_compensations_reject_arguments_that_do_not_round_trip() {
         for kind in ["child", "detached", "children", "undo"] {
             let builder = node(&Log::default(), async move |cx: FlowContext, _| {
                 let job = move || Enqueue::new(&Discount(rate)).run_after(HOUR);
-                cx.step("plain", async move |step| Ok(step.job().enqueue(job()).await?.id()))
-                    .await?;
                 match kind {
                     "child" => _ = cx.start_child(kind, job()).await?,
                     "detached" => _ = cx.start_detached(kind, job()).await?,
