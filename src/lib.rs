@@ -187,6 +187,7 @@ pub mod admin;
 
 pub mod encryption;
 pub mod fair;
+pub mod fields;
 pub mod flows;
 pub mod handlers;
 pub mod jobs;

@@ -8,7 +8,7 @@ use meshwork_protocol::durable::inspect::{
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
 use meshwork_protocol::store::StoreError;
 use serde::Serialize;
@@ -128,8 +128,8 @@ impl MeshHandle {
 
     /// Replaces the state of an actor if it still has the `expected` version, and returns the new version.
     ///
-    /// [`ActorVersion::NONE`] creates a state. The actor keeps its timers and waiting messages, and loses
-    /// any stored fields that `A` does not know. A message that is being handled runs again on the new state.
+    /// [`ActorVersion::NONE`] creates a state. The actor keeps its timers and waiting messages. A
+    /// message that is being handled runs again on the new state.
     ///
     /// # Errors
     /// Returns [`ActorError::Conflict`] if the state has another version. Returns a different
@@ -250,6 +250,6 @@ fn to_json(state: &(impl Serialize + ?Sized)) -> Result<Box<RawValue>, ActorErro
 /// Encodes a state, and checks that it survives a round trip through JSON.
 fn encode<A: DurableActor>(state: &A) -> Result<Box<RawValue>, ActorError> {
     let json = to_json(state)?;
-    let checked = decode::<A>(json.get()).and_then(|_| check_options(state, json.get()));
+    let checked = decode_whole::<A>(json.get()).and_then(|_| check_options(state, json.get()));
     checked.map(|()| json).map_err(|error| ActorError::NotJson(error.to_string()))
 }

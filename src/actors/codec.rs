@@ -4,8 +4,9 @@ use std::any::Any;
 use std::marker::PhantomData;
 
 use meshwork_actors::runtime::guard::{drop_guarded, guarded};
-use meshwork_protocol::durable::{Codec, Observations};
+use meshwork_protocol::durable::Codec;
 use meshwork_protocol::flow::json::check_options;
+use meshwork_protocol::job::fields::Whole;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::actor::DurableActor;
@@ -38,12 +39,16 @@ impl<A: DurableActor> Codec for CodecOf<A> {
         guarded(A::default).map(erase)
     }
 
-    fn decode(&self, format: u32, json: &str, seen: &Observations) -> Result<Box<dyn Any>, String> {
+    fn decode(&self, format: u32, json: &str) -> Result<Whole<Box<dyn Any>>, String> {
         let decode = || match format == A::FORMAT {
-            true => seen.decode::<A>(json),
-            false => A::upgrade(format, json).map_err(|error| error.to_string()),
+            true => Whole::<A>::decode(json).map_err(|error| error.to_string()),
+            // The upgrade function decides which fields to keep.
+            false => A::upgrade(format, json)
+                .map(|value| Whole { value, has_removed: false })
+                .map_err(|error| error.to_string()),
         };
-        guarded(decode)?.map(erase)
+        let Whole { value, has_removed } = guarded(decode)??;
+        Ok(Whole { value: erase(value), has_removed })
     }
 
     fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {

@@ -13,7 +13,7 @@ use meshwork_protocol::durable::singleton::wire::Request;
 use meshwork_protocol::id::HandlerName;
 use tokio::sync::oneshot;
 
-use crate::actors::singleton_message::{SingletonMessage, decode, encode, forward};
+use crate::actors::singleton_message::{SingletonMessage, decode_reply, encode, forward};
 use crate::handlers::context::Data;
 use crate::jobs::effects::is_in_actor;
 use crate::node::{Mesh, MeshBuilder, OwnMesh};
@@ -211,6 +211,6 @@ impl Mesh {
         let sent = self.singleton_router().send(CallSingleton(caller, request));
         sent.await.map_err(|_| SingletonError::Stopped)?;
         let json = reply.await.map_err(|_| SingletonError::Stopped)??;
-        decode(&json).map_err(SingletonError::InvalidReply)
+        decode_reply(&json).map_err(SingletonError::InvalidReply)
     }
 }

@@ -6,6 +6,8 @@ use futures_util::FutureExt as _;
 use meshwork_actors::singletons::instance::DecodedCall;
 use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::flow::json::check_options;
+use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -16,7 +18,8 @@ const MESSAGE_BYTES_MAX: usize = meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 /// An actix message that any node can send to a [`Singleton`](crate::Singleton).
 ///
 /// The message and its reply travel as JSON, of at most 1 MiB each. A value that JSON would change, such
-/// as `Some(f64::NAN)`, is an error.
+/// as `Some(f64::NAN)`, is an error. So is a message with [a field](crate::fields) that the receiver's
+/// type would drop.
 ///
 /// # Examples
 ///
@@ -48,9 +51,12 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Strin
     }
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T, String> {
-    meshwork_protocol::job::decode::decode(json)
-        .map_err(|error| format!("{error}; both nodes must agree on its type"))
+pub(crate) fn decode_reply<T: DeserializeOwned>(json: &str) -> Result<T, String> {
+    decode(json).map_err(|error| mismatch(&error))
+}
+
+fn mismatch(error: &serde_json::Error) -> String {
+    format!("{error}; both nodes must agree on its type")
 }
 
 /// Decodes a message for the actor.
@@ -60,7 +66,8 @@ where
     M: SingletonMessage,
 {
     let (sender, receiver) = oneshot::channel::<M::Result>();
-    let envelope = Envelope::<A>::new(decode::<M>(json)?, Some(sender));
+    let message = decode_whole::<M>(json).map_err(|error| mismatch(&error))?;
+    let envelope = Envelope::<A>::new(message, Some(sender));
     let reply = async move {
         let Ok(reply) = receiver.await else { return Reply::Interrupted };
         encode(&reply).map_or_else(Reply::InvalidReply, Reply::Handled)

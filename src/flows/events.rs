@@ -7,8 +7,9 @@ use meshwork_actors::jobs::steps::DecodeCheck;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::Signal;
 use meshwork_protocol::id::SignalName;
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::store::flows::mailbox::{Arrival, MailSource, read_outcome};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -159,17 +160,17 @@ fn only<'a>(values: &[&'a RawValue]) -> Result<&'a RawValue, String> {
     if let [value] = values { Ok(value) } else { Err("expected one value".into()) }
 }
 
-fn outcome<T: DeserializeOwned>(value: &RawValue) -> Result<Outcome<T>, String> {
-    Outcome::try_from(read_outcome(value.get()).map_err(|e| e.to_string())?)
-        .map_err(|e| e.to_string())
+fn outcome<T: Serialize + DeserializeOwned>(value: &RawValue) -> Result<Outcome<T>, String> {
+    let recorded = read_outcome(value.get()).map_err(|e| e.to_string())?;
+    Outcome::decode(recorded, decode_whole).map_err(|e| e.to_string())
 }
 
-fn outcomes<T: DeserializeOwned>(values: &[&RawValue]) -> Result<Vec<Outcome<T>>, String> {
+fn outcomes<T: Serialize + DeserializeOwned>(values: &[&RawValue]) -> Result<Vec<Outcome<T>>, String> {
     values.iter().copied().map(outcome).collect()
 }
 
 fn signal<S: Signal>(values: &[&RawValue]) -> Result<S, String> {
-    decode(only(values)?.get()).map_err(|e| e.to_string())
+    decode_whole(only(values)?.get()).map_err(|e| e.to_string())
 }
 
 /// The index of the event that has answered a wait, and that event's values. `None` means that the

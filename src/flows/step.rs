@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::flow::StepKind;
 use meshwork_protocol::job::RetryPolicy;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::engine::requests::{AnyResult, Request, Role, restore, submit};
@@ -66,7 +67,7 @@ impl<T> Step<T> {
         work: impl AsyncFn(&Try<'_>) -> Result<T, JobError> + 'static,
     ) -> Self
     where
-        T: DeserializeOwned + 'static,
+        T: Serialize + DeserializeOwned + 'static,
     {
         let (name, options) = (name.into(), StepOptions::of_job(cx));
         Self(

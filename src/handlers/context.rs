@@ -11,7 +11,7 @@ use meshwork_actors::request::enqueue::{EnqueueError, Job, Ticket};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, RESULT_BYTES_MAX};
@@ -464,7 +464,7 @@ impl<T: Send + Sync + 'static> FromAttempt for Data<T> {
 /// # Errors
 /// Returns [`AttemptEnd::BadArguments`] if they cannot be deserialized as `J`.
 pub(crate) fn arguments<J: Job>(attempt: &Attempt) -> Result<J, AttemptEnd> {
-    decode(&attempt.job.spec.arguments).map_err(|e| AttemptEnd::BadArguments(e.to_string()))
+    decode_whole(&attempt.job.spec.arguments).map_err(|e| AttemptEnd::BadArguments(e.to_string()))
 }
 
 /// Converts a handler's return value into the attempt's outcome.

@@ -126,6 +126,16 @@ impl<T: DeserializeOwned> TryFrom<Recorded> for Outcome<T> {
     type Error = OutcomeError;
 
     fn try_from(recorded: Recorded) -> Result<Self, OutcomeError> {
+        Self::decode(recorded, decode)
+    }
+}
+
+impl<T> Outcome<T> {
+    /// Converts a stored outcome, whose result is read with `decode`.
+    pub(crate) fn decode(
+        recorded: Recorded,
+        decode: fn(&str) -> serde_json::Result<T>,
+    ) -> Result<Self, OutcomeError> {
         match recorded {
             Recorded::Succeeded(json) => decode(&json)
                 .map(Self::Succeeded)

@@ -24,7 +24,7 @@ use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, Register
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::traces;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
@@ -232,7 +232,7 @@ impl RegisterJob for PassRegistry {
                 pass: call,
                 trace_context,
             };
-            let end = match decode::<J>(&String::from_utf8_lossy(arguments)) {
+            let end = match decode_whole::<J>(&String::from_utf8_lossy(arguments)) {
                 Err(error) => AttemptEnd::BadArguments(error.to_string()),
                 Ok(job) => match handler(job, &call) {
                     Err(error) => error.into_end(),

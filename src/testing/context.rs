@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};
 use meshwork_protocol::store::StepRecord;
 use meshwork_protocol::store::flows::runs::StoredFlow;
@@ -277,6 +277,6 @@ fn next_run(cx: &JobContext) -> JobContext {
 
 fn as_stored<J: Job>(job: &J) -> Result<J, JobError> {
     let stored = Enqueue::new(job).into_untyped().map_err(JobError::permanent)?;
-    decode(&stored.arguments)
+    decode_whole(&stored.arguments)
         .map_err(|e| JobError::permanent(format!("failed to deserialize the job's arguments: {e}")))
 }

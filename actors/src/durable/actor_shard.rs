@@ -122,6 +122,6 @@ impl Handler<InspectRecord> for ActorShard {
         _: &mut Self::Context,
     ) -> bool {
         let codec = &*self.shared.setup.runner.codecs[&actor];
-        Decoded::load(codec, Some(record)).is_ok_and(|it| it.unknown_fields().is_none())
+        Decoded::load(codec, Some(record)).is_ok()
     }
 }

@@ -42,7 +42,7 @@ use crate::runtime::traces;
 /// | The handler returns an error. | The job is retried. By default it has 5 attempts, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
 /// | An attempt times out (after 15 minutes by default). | The handler is dropped at its next `.await`, and the job is retried. |
 /// | The handler panics, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
-/// | The arguments cannot be deserialized. | The job is left to other nodes for a time, in case they run another release. It is then dead. |
+/// | The arguments cannot be deserialized, or have a field that the type would drop. | The job is left to other nodes for a time, in case they run another release. It is then dead. |
 /// | The node crashes. | The job is retried after the node's lease expires (15 s by default). It is dead after 3 crashes (`crash_budget`) during which it was the only running job. |
 /// | The node shuts down before the handler returns. | The job runs again, and the interrupted attempt does not count. |
 ///

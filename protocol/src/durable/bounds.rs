@@ -27,10 +27,6 @@ pub const VERDICTS_MAX: usize = 4_096;
 /// a read on each of two nodes and a wasted turn.
 pub const MESSAGE_WAIT: Duration = Duration::from_millis(250);
 
-/// The maximum number of fields of a state that are tested one by one, to find out whether the
-/// actor's type reads them. Each test decodes the whole state.
-pub const PROBED_FIELDS_MAX: usize = 32;
-
 /// The maximum number of messages that an actor commits together. More would save little per message.
 pub const TURN_MESSAGES_MAX: usize = 256;
 

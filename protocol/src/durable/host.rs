@@ -6,7 +6,7 @@
 //! | `repeats.rs` | whether a call with an old or chosen id may run before it is stored |
 //! | `turns.rs` | what an actor reads and runs next |
 //! | `commits.rs` | what is written when a turn ends or a timer fires |
-//! | `state_mismatch.rs` | what happens to a state that this node cannot read in full |
+//! | `state_mismatch.rs` | what happens to a state that this node cannot read |
 //!
 //! Invariants: an actor has one turn at a time on a node. A result is sent only after its commit.
 //! Calls keep their order, because a call leaves an actor's mailbox only when it is answered, or

@@ -11,7 +11,6 @@ pub mod bounds;
 mod cache;
 pub mod deadlock;
 mod decoded;
-mod fields;
 mod frame;
 pub mod host;
 pub mod inspect;
@@ -20,6 +19,7 @@ mod outbox;
 mod readers;
 mod record;
 mod shards;
+mod shelf;
 pub mod singleton;
 pub mod stall;
 mod stranded;
@@ -28,7 +28,6 @@ mod turn_slots;
 
 pub use self::cache::Cache;
 pub use self::decoded::{Codec, Decoded};
-pub use self::fields::Observations;
 pub use self::frame::{HostFrame, Reply};
 pub use self::host::{Host, HostConfig};
 pub use self::record::{

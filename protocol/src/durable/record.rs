@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::fields::ShelvedFields;
+use super::shelf::ShelvedFields;
 use crate::id::{JobId, NodeId};
 use crate::job::encoding::TimerOrigin;
 use crate::job::{Due, JobSpec};
@@ -53,14 +53,9 @@ pub struct StoredActor {
     /// The timers. A timer whose job has finished or was deleted is ignored.
     #[serde(default, skip_serializing_if = "Timers::is_empty")]
     pub timers: Timers,
-    /// The names of the fields in `state` that its last writer did not know.
+    /// The names of the fields in `state` that a node of version 0.1.4 kept without knowing them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unknown: BTreeSet<String>,
-    /// The field names, including aliases, that the last writer's structs accepted. A struct is
-    /// listed only if it did not write all of its names. Older code uses the lists to detect a
-    /// renamed field.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub accepted: Vec<Vec<String>>,
     /// The unknown fields, if a node of version 0.1.3 wrote the record. Like `state`, they hold
     /// users' data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,10 +63,8 @@ pub struct StoredActor {
 }
 
 impl StoredActor {
-    /// Returns a record without any information about the fields that its writer knew.
     pub(super) fn new(format: u32, state: Box<RawValue>, timers: Timers) -> Self {
-        let (unknown, accepted) = Default::default();
-        Self { format, state, timers, unknown, accepted, shelf: None }
+        Self { format, state, timers, unknown: BTreeSet::new(), shelf: None }
     }
 
     /// Returns the stored text.

@@ -8,8 +8,6 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::decoded::{Codec, Decoded};
 use super::record::Timers;
 use crate::id::{JobId, Owner};
@@ -41,9 +39,6 @@ pub struct TurnTask {
     pub timers: Vec<JobId>,
     /// The messages, at least one. The turn may end before the last.
     pub messages: Vec<Arc<ClaimedJob>>,
-    /// The hash of a [mismatch](TurnOutcome::StateMismatch) that the turn may ignore, because no other node knows
-    /// those fields either.
-    pub tolerates: Option<u64>,
 }
 
 /// The data that a message's handler can change.
@@ -98,14 +93,8 @@ pub enum TurnOutcome {
     /// The state that resulted from this many messages cannot be stored, and any of those messages
     /// might be the cause.
     Split(usize),
-    /// No handler has run, because this node's state type does not match the record.
-    StateMismatch {
-        /// A hash that identifies the mismatch. A peer's answer about whether it can read one state
-        /// applies to all states with the same hash.
-        mismatch_hash: u64,
-        /// Why the state cannot be read, or `None` if it only has unknown fields.
-        error: Option<String>,
-    },
+    /// No handler has run, because this node cannot read the state. Contains the reason.
+    StateMismatch(String),
     /// The node's lease has expired.
     LeaseExpired,
 }
@@ -143,21 +132,8 @@ impl Turn {
         let mut actor = match cached.map_or_else(|| Decoded::load(&*codec, task.record.clone()), Ok)
         {
             Ok(actor) => actor,
-            Err(error) => {
-                let mismatch_hash = xxh3_64(error.as_bytes());
-                return Action::End(
-                    TurnOutcome::StateMismatch { mismatch_hash, error: Some(error) },
-                    None,
-                );
-            }
+            Err(error) => return Action::End(TurnOutcome::StateMismatch(error), None),
         };
-        let mismatch_hash = actor.unknown_fields();
-        if let Some(mismatch_hash) = mismatch_hash.filter(|_| mismatch_hash != task.tolerates) {
-            return Action::End(
-                TurnOutcome::StateMismatch { mismatch_hash, error: None },
-                Some(actor),
-            );
-        }
         let mut timers = actor.timers.clone();
         timers.keep_live(&task.timers);
         let data =

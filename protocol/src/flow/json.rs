@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
-use crate::job::decode::decode;
+use crate::job::fields::{decode_leniently, decode_whole};
 
 /// Decodes `json`, which is the serialized `value`.
 ///
@@ -16,7 +16,7 @@ use crate::job::decode::decode;
 /// Returns an error if the text does not decode, or a `Some` has become `None`.
 pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Result<T, Error> {
     check_options(value, json)?;
-    decode(json)
+    decode_whole(json)
 }
 
 /// Checks that decoding `json`, the serialized `value`, preserves every `Some`. Passes if `json`
@@ -27,7 +27,7 @@ pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Resu
 pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Result<(), Error> {
     let before = if json.contains("null") { count(value)? } else { SomeCounter::default() };
     if before.is_suspect
-        && let Ok(decoded) = serde_json::from_str::<T>(json)
+        && let Some(decoded) = decode_leniently::<T>(json)
         && count(&decoded)?.somes < before.somes
     {
         let problem =

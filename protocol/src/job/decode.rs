@@ -27,7 +27,7 @@ pub fn decode<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
 }
 
 /// Rewrites the `error` from decoding `json`, as [`decode`] does.
-pub fn without_value<T: DeserializeOwned>(json: &str, error: &Error) -> Error {
+pub(super) fn without_value<T: DeserializeOwned>(json: &str, error: &Error) -> Error {
     // Tracking the path allocates for every field, so only a second pass does it.
     let tracked = serde_path_to_error::deserialize::<_, T>(&mut Deserializer::from_str(json));
     describe(tracked.err().as_ref().map(serde_path_to_error::Error::path), type_name::<T>(), error)

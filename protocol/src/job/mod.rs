@@ -3,6 +3,7 @@
 pub mod decode;
 pub mod defaults;
 pub mod encoding;
+pub mod fields;
 pub mod handlers;
 pub mod metadata;
 pub mod obstacle;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
-use meshwork_protocol::job::decode::decode;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::{
     AS_JSON, CANNOT_BE_DECODED_AS, CANNOT_BE_READ_BACK,
 };
@@ -187,8 +187,8 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the result that an earlier attempt has stored.
-    pub(crate) async fn replay<T: DeserializeOwned>(&self, json: &str) -> Result<T, JobError> {
-        let error = match decode(json) {
+    pub(crate) async fn replay<T: Serialize + DeserializeOwned>(&self, json: &str) -> Result<T, JobError> {
+        let error = match decode_whole(json) {
             Ok(value) => {
                 self.pass();
                 return Ok(value);

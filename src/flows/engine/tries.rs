@@ -12,6 +12,7 @@ use meshwork_protocol::flow::{AfterTry, Fault, RetryRule, StepKind};
 use meshwork_protocol::job::encoding::phrases::PANICKED;
 use meshwork_protocol::job::{AttemptEnd, RetryPolicy};
 use meshwork_protocol::time::micros;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::requests::{AnyResult, erase};
@@ -101,7 +102,7 @@ pub(crate) trait Work {
     fn run<'a>(&'a self, it: &'a Try<'a>) -> LocalBoxFuture<'a, AnyResult>;
 }
 
-impl<T: DeserializeOwned + 'static, F: AsyncFn(&Try<'_>) -> Result<T, JobError>> Work for F {
+impl<T: Serialize + DeserializeOwned + 'static, F: AsyncFn(&Try<'_>) -> Result<T, JobError>> Work for F {
     fn run<'a>(&'a self, it: &'a Try<'a>) -> LocalBoxFuture<'a, AnyResult> {
         Box::pin(async move {
             erase(match it.step.stored() {

@@ -55,8 +55,6 @@ pub(super) struct CachedActor {
     /// How many of the next messages must each run in a turn of their own, because one of them
     /// might fail a shared turn or crash the node.
     pub(super) alone: usize,
-    /// The hash that identifies the state's unknown fields.
-    pub(super) mismatch_hash: Option<u64>,
     /// The last stored message that was handed to a peer because this node's code does not match
     /// the actor's state.
     pub(super) passed: Option<JobId>,

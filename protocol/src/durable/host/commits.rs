@@ -46,9 +46,7 @@ impl Host {
             }
             TurnOutcome::Failed(_) => self.defer_outcome(actor, 1, ran),
             TurnOutcome::Split(messages) => actor.known.alone = messages,
-            TurnOutcome::StateMismatch { mismatch_hash: symptom, error } => {
-                self.handle_state_mismatch(actor, symptom, error);
-            }
+            TurnOutcome::StateMismatch(error) => self.handle_state_mismatch(actor, &error),
             TurnOutcome::LeaseExpired => {
                 self.abort(actor, "aborted because its node's lease expired");
             }

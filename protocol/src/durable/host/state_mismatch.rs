@@ -1,14 +1,12 @@
-//! Hands an actor over to a node whose code matches its state, for example during a rolling
+//! Hands an actor whose state this node cannot read to a node that can, for example during a rolling
 //! deployment.
 //!
-//! | the state | a peer can read all of it | no peer can |
-//! |---|---|---|
-//! | has unknown fields that its writer knew | The messages go to that peer. | They run here, and the fields are kept. |
-//! | cannot be read | The messages go to that peer. | They wait in the store, and are tried on each node round-robin. |
+//! If no peer can read the state either, the messages wait in the store, and are tried on each node
+//! round-robin.
 
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Host;
 use super::actor::{Actor, ActorCall, ActorPhase};
@@ -46,7 +44,7 @@ fn question(Actor { known, .. }: &Actor, mismatch_hash: u64, job: &JobSpec) -> u
 impl Host {
     /// Returns a peer that can run `job` on a state with this mismatch. Returns `Some(None)` if
     /// there is no such peer, and `None` if the peers have not been asked.
-    pub(super) fn reader(
+    fn reader(
         &self,
         actor: &Actor,
         mismatch_hash: u64,
@@ -67,24 +65,23 @@ impl Host {
     pub(super) fn handle_state_mismatch(
         &mut self,
         actor: &mut Actor,
-        mismatch_hash: u64,
-        error: Option<String>,
+        error: &str,
     ) {
         let (job, address) = (actor.batch.messages[0].spec.clone(), actor.key.key.clone());
-        actor.known.mismatch_hash = Some(mismatch_hash);
+        // A peer's answer about one state applies to all states with the same error.
+        let mismatch_hash = xxh3_64(error.as_bytes());
         let Some(reader) = self.reader(actor, mismatch_hash, &job) else {
             return self.ask_peers(actor, mismatch_hash, &job);
         };
-        match (reader, error, actor.leader.is_some()) {
-            (None, None, _) => {}
-            (None, Some(_), false) => self.store_turn_calls(actor),
-            (None, Some(error), true) => {
-                let error = truncate_error(Unreadable::error(&address, &error));
+        match (reader, actor.leader.is_some()) {
+            (None, false) => self.store_turn_calls(actor),
+            (None, true) => {
+                let error = truncate_error(Unreadable::error(&address, error));
                 let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error };
                 self.effects.push_back(Effect::Event(Event::Unreadable(actor.key.clone())));
                 self.finish(actor, waits, AttemptDetails::default(), self.successor(&job));
             }
-            (Some(reader), _, true) => {
+            (Some(reader), true) => {
                 let error =
                     format!("{HANDED_OVER}{reader}, whose code fits the state of `{address}`");
                 actor.known.passed = Some(job.id);
@@ -96,7 +93,7 @@ impl Host {
                     Some(reader),
                 );
             }
-            (Some(reader), _, false) => {
+            (Some(reader), false) => {
                 self.end_turn(actor);
                 self.pass_calls(actor, &reader);
             }

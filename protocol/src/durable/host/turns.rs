@@ -347,9 +347,6 @@ impl Host {
             record: known.state.record.clone(),
             timers: known.timers.clone(),
             messages: actor.batch.messages.clone(),
-            tolerates: known
-                .mismatch_hash
-                .filter(|it| self.reader(actor, *it, &first) == Some(None)),
         };
         actor.phase = ActorPhase::Running(task.number);
         self.tasks.insert(task.number, actor.key.clone());

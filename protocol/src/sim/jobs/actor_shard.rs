@@ -55,7 +55,7 @@ impl SimActorShard {
     }
 
     pub(super) fn can_read(&self, record: Arc<str>) -> bool {
-        Decoded::load(&self.version, Some(record)).is_ok_and(|it| it.unknown_fields().is_none())
+        Decoded::load(&self.version, Some(record)).is_ok()
     }
 
     pub(super) fn begin(&mut self, now: Instant, task: TurnTask) {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::durable::{Codec, Observations, TimerEntry, TurnData, message_of_timer};
+use crate::durable::{Codec, TimerEntry, TurnData, message_of_timer};
 use crate::id::{JobId, NodeId};
 use crate::job::encoding::TimerOrigin;
+use crate::job::fields::{Whole, decode_whole};
 use crate::job::{Due, JobSpec, Terms};
 use crate::store::NewJob;
 
@@ -25,7 +26,7 @@ pub struct Ledger {
     pub stray_ticks: u32,
     /// The field that `Version::NewField` adds. It counts the entries written by versions that know
     /// this field.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     marks: Option<usize>,
 }
 
@@ -34,7 +35,7 @@ pub struct Ledger {
 pub enum Version {
     /// The first release.
     First,
-    /// Adds a field, which the first release ignores.
+    /// Adds a field, so the first release cannot read the states that it writes.
     NewField,
     /// Adds the field and also raises the state's format number, so the other releases cannot read
     /// the states that it writes.
@@ -151,10 +152,12 @@ impl Ledger {
     }
 }
 
-#[derive(Deserialize)]
-struct NewField {
-    #[serde(default)]
-    marks: usize,
+/// The fields of [`Ledger`] that `Version::First` knows.
+#[derive(Serialize, Deserialize)]
+struct FirstLedger {
+    entries: Vec<JobId>,
+    armed: BTreeMap<u8, (JobId, u8)>,
+    stray_ticks: u32,
 }
 
 impl Codec for Version {
@@ -166,10 +169,19 @@ impl Codec for Version {
         Ok(Box::new(Ledger { marks: (*self != Self::First).then_some(0), ..Ledger::default() }))
     }
 
-    fn decode(&self, _: u32, json: &str, seen: &Observations) -> Result<Box<dyn Any>, String> {
-        let field = (*self != Self::First).then(|| serde_json::from_str::<NewField>(json));
-        let marks = field.transpose().map_err(|error| error.to_string())?.map(|it| it.marks);
-        Ok(Box::new(Ledger { marks, ..seen.decode(json)? }))
+    fn decode(&self, _: u32, json: &str) -> Result<Whole<Box<dyn Any>>, String> {
+        let ledger = if *self == Self::First {
+            decode_whole(json).map(|FirstLedger { entries, armed, stray_ticks }| Ledger {
+                entries,
+                armed,
+                stray_ticks,
+                marks: None,
+            })
+        } else {
+            decode_whole(json).map(|it: Ledger| Ledger { marks: it.marks.or(Some(0)), ..it })
+        };
+        let value = Box::new(ledger.map_err(|error| error.to_string())?);
+        Ok(Whole { value, has_removed: false })
     }
 
     fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {

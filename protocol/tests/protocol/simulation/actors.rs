@@ -175,7 +175,7 @@ impl Scenario {
     fn finish_deployment(&mut self) {
         let world = &mut self.world;
         for host in 0..NODES {
-            if host == 0 && self.versions.contains(&Version::NewFormat) {
+            if host == 0 && self.versions.len() > 1 {
                 world.drain(host);
             }
             if world.hosts()[host].leaving {

@@ -1,7 +1,6 @@
-//! Decodes JSON as `serde_json` does, and records which fields the target type accepts or skips.
+//! Decodes JSON as `serde_json` does, and records which values the target type skips.
 //!
-//! A derived `Deserialize` passes the names that a struct accepts, aliases included, to
-//! `deserialize_struct`. It skips the value of any other field with `deserialize_ignored_any`.
+//! A derived `Deserialize` skips the value of an unknown field with `deserialize_ignored_any`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -12,65 +11,34 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
-use crate::job::decode::without_value;
-
 type Names = &'static [&'static str];
 
 /// The observations from decoding one JSON text.
 #[derive(Debug, Default)]
-pub struct Observations {
-    /// The memory addresses of the skipped values within the text, in ascending order.
+pub(super) struct Observations {
+    /// The memory addresses of the skipped values within the text, in ascending order. Nulls are
+    /// not included.
     pub(super) skipped: RefCell<Vec<usize>>,
-    /// For each struct whose JSON object lacked an accepted field name, all names that the struct
-    /// accepts.
-    accepted: RefCell<Vec<Names>>,
     /// Whether any value was read with `deserialize_any`. serde uses that method to buffer values
     /// for `flatten`, and for enums that are untagged or have a `tag`. It is not observable which
     /// of the buffered fields the type then skips.
-    pub(super) has_untyped: Cell<bool>,
+    pub(super) has_buffered: Cell<bool>,
 }
 
 impl Observations {
-    /// Decodes `json`.
-    ///
-    /// # Errors
-    /// Fails like [`decode`](crate::job::decode::decode).
-    pub fn decode<T: DeserializeOwned>(&self, json: &str) -> Result<T, String> {
+    pub(super) fn decode<T: DeserializeOwned>(&self, json: &str) -> serde_json::Result<T> {
         let mut reader = serde_json::Deserializer::from_str(json);
-        let value = T::deserialize(Observed(&mut reader, self));
-        value
-            .and_then(|value| reader.end().map(|()| value))
-            .map_err(|error| without_value::<T>(json, &error).to_string())
+        let value = T::deserialize(Observed(&mut reader, self))?;
+        reader.end().map(|()| value)
     }
 
-    /// Returns the value for [`StoredActor::accepted`](crate::durable::StoredActor::accepted).
-    pub(in crate::durable) fn accepted(&self) -> Vec<Vec<String>> {
-        let owned = |names: &Names| names.iter().map(|&name| name.to_owned()).collect();
-        self.accepted.borrow().iter().map(owned).collect()
-    }
-
-    fn note_struct(&self, names: Names, present: usize) {
-        let mut accepted = self.accepted.borrow_mut();
-        if present < names.len() && !accepted.contains(&names) {
-            accepted.push(names);
-        }
+    pub(super) fn may_have_dropped(&self) -> bool {
+        self.has_buffered.get() || !self.skipped.borrow().is_empty()
     }
 }
 
-/// Wraps a serde `Deserializer`, `DeserializeSeed`, `SeqAccess`, `EnumAccess` or `VariantAccess`,
-/// so that the values nested in it are observed too.
+/// Wraps a part of serde's decoding, so that the values nested in it are observed too.
 struct Observed<'a, T>(T, &'a Observations);
-
-/// Wraps a visitor. If the visitor expects a struct, `Names` lists the struct's field names.
-struct ObservedVisitor<'a, V>(V, &'a Observations, Names);
-
-struct ObservedMap<'a, M> {
-    inner: M,
-    seen: &'a Observations,
-    names: Names,
-    /// The number of values that the visitor has read rather than skipped.
-    present: usize,
-}
 
 macro_rules! forward_scalars {
     ($($method:ident)*) => {$(
@@ -81,13 +49,13 @@ macro_rules! forward_scalars {
 }
 
 macro_rules! forward_containers {
-    ($($method:ident($($argument:ident: $type:ty),*) => $names:expr;)*) => {$(
+    ($($method:ident($($argument:ident: $type:ty),*);)*) => {$(
         fn $method<V: Visitor<'de>>(
             self,
             $($argument: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            self.0.$method($($argument,)* ObservedVisitor(visitor, self.1, $names))
+            self.0.$method($($argument,)* Observed(visitor, self.1))
         }
     )*};
 }
@@ -104,31 +72,33 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Observed<'_, D> {
     }
 
     forward_containers! {
-        deserialize_option() => &[];
-        deserialize_seq() => &[];
-        deserialize_map() => &[];
-        deserialize_tuple(len: usize) => &[];
-        deserialize_unit_struct(name: &'static str) => &[];
-        deserialize_newtype_struct(name: &'static str) => &[];
-        deserialize_tuple_struct(name: &'static str, len: usize) => &[];
-        deserialize_enum(name: &'static str, variants: Names) => &[];
-        deserialize_struct(name: &'static str, fields: Names) => fields;
+        deserialize_option();
+        deserialize_seq();
+        deserialize_map();
+        deserialize_tuple(len: usize);
+        deserialize_unit_struct(name: &'static str);
+        deserialize_newtype_struct(name: &'static str);
+        deserialize_tuple_struct(name: &'static str, len: usize);
+        deserialize_enum(name: &'static str, variants: Names);
+        deserialize_struct(name: &'static str, fields: Names);
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.1.has_untyped.set(true);
+        self.1.has_buffered.set(true);
         self.0.deserialize_any(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         let value = <&RawValue>::deserialize(self.0)?;
-        self.1.skipped.borrow_mut().push(value.get().as_ptr().addr());
+        if value.get() != "null" {
+            self.1.skipped.borrow_mut().push(value.get().as_ptr().addr());
+        }
         visitor.visit_unit()
     }
 }
 
 /// Forwards the methods that `serde_json` calls for the containers above.
-impl<'de, V: Visitor<'de>> Visitor<'de> for ObservedVisitor<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Observed<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -160,7 +130,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for ObservedVisitor<'_, V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(ObservedMap { inner, seen: self.1, names: self.2, present: 0 })
+        self.0.visit_map(Observed(inner, self.1))
     }
 }
 
@@ -183,28 +153,18 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Observed<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for ObservedMap<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Observed<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let key = self.inner.next_key_seed(seed)?;
-        if key.is_none() {
-            self.seen.note_struct(self.names, self.present);
-        }
-        Ok(key)
+        self.0.next_key_seed(seed)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        // Count the value as present only if nothing was skipped while reading it. This misses a
-        // value that contains a skipped field, but at worst the struct's names are then recorded
-        // needlessly.
-        let skipped = self.seen.skipped.borrow().len();
-        let value = self.inner.next_value_seed(Observed(seed, self.seen));
-        self.present += usize::from(self.seen.skipped.borrow().len() == skipped);
-        value
+        self.0.next_value_seed(Observed(seed, self.1))
     }
 }
 
@@ -225,8 +185,8 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Observed<'_, A> {
     type Error = A::Error;
 
     forward_containers! {
-        tuple_variant(len: usize) => &[];
-        struct_variant(fields: Names) => fields;
+        tuple_variant(len: usize);
+        struct_variant(fields: Names);
     }
 
     fn unit_variant(self) -> Result<(), A::Error> {

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::sort::OrderBy;
@@ -15,46 +14,43 @@ use crate::sort::OrderBy;
 const DEPTH_MAX: usize = 128;
 
 /// A JSON value.
-pub(super) struct JsonTree<'a> {
-    pub(super) text: &'a str,
+pub(crate) struct JsonTree<'a> {
+    pub(crate) text: &'a str,
     /// The position of `text` in the whole text.
     start: usize,
     /// The value's key, if its parent is an object.
-    pub(super) name: Cow<'a, str>,
-    /// Whether the actor's type skips this value.
-    pub(super) is_skipped: bool,
-    /// A hash of the value that ignores skipped fields and the order of keys.
-    pub(super) digest: u64,
+    pub(crate) name: Cow<'a, str>,
+    /// Whether the user's type skips this value.
+    pub(crate) is_skipped: bool,
+    /// A hash of the value that ignores the order of keys and of items, because maps and sets do
+    /// not keep it.
+    pub(crate) digest: u64,
     /// The items of a list, or the fields of an object ordered by name.
-    pub(super) children: Vec<JsonTree<'a>>,
+    pub(crate) children: Vec<JsonTree<'a>>,
 }
 
 impl<'a> JsonTree<'a> {
-    /// Indexes `json`. `skipped` has the addresses of the skipped values, in ascending order.
-    pub(super) fn new(json: &'a RawValue, skipped: &[usize]) -> Self {
-        Parser { text: json.get(), at: 0, skipped }.value(Cow::default(), 0)
+    /// Indexes `json`, which must be valid. `skipped` has the addresses of the skipped values, in
+    /// ascending order.
+    pub(crate) fn new(json: &'a str, skipped: &[usize]) -> Self {
+        Parser { text: json, at: 0, skipped }.value(Cow::default(), 0)
     }
 
-    pub(super) fn is_object(&self) -> bool {
+    pub(crate) fn is_object(&self) -> bool {
         self.text.starts_with('{')
     }
 
-    pub(super) fn is_list(&self) -> bool {
+    pub(crate) fn is_list(&self) -> bool {
         self.text.starts_with('[')
     }
 
-    /// Returns the index of a field in `children`.
-    pub(super) fn position(&self, name: &str) -> Option<usize> {
-        self.children.binary_search_by(|it| (*it.name).cmp(name)).ok().filter(|_| self.is_object())
+    pub(crate) fn is_null(&self) -> bool {
+        self.text == "null"
     }
 
-    pub(super) fn field(&self, name: &str) -> Option<&Self> {
-        self.position(name).map(|at| &self.children[at])
-    }
-
-    /// Returns the digest of the field `id`, unless that is missing or null.
-    pub(super) fn id(&self) -> Option<u64> {
-        self.field("id").filter(|it| it.text != "null").map(|it| it.digest)
+    pub(crate) fn field(&self, name: &str) -> Option<&Self> {
+        let at = self.children.binary_search_by(|it| (*it.name).cmp(name)).ok()?;
+        self.is_object().then(|| &self.children[at])
     }
 
     fn range(&self) -> Range<usize> {
@@ -83,7 +79,7 @@ impl<'a> Parser<'a, '_> {
     fn token(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
         let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-        values.next().and_then(Result::ok).expect("a raw value is valid JSON");
+        values.next().and_then(Result::ok).expect("the text is valid JSON");
         self.at += values.byte_offset();
         &rest[..values.byte_offset()]
     }
@@ -97,7 +93,7 @@ impl<'a> Parser<'a, '_> {
     fn value(&mut self, name: Cow<'a, str>, depth: usize) -> JsonTree<'a> {
         let (first, start, mut children) = (self.peek(), self.at, Vec::new());
         let is_skipped = self.skipped.binary_search(&(self.text.as_ptr().addr() + start)).is_ok();
-        let digest = if matches!(first, b'{' | b'[') && depth < DEPTH_MAX && !is_skipped {
+        let digest = if matches!(first, b'{' | b'[') && depth < DEPTH_MAX {
             self.at += 1;
             while !matches!(self.peek(), b'}' | b']') {
                 let name = if first == b'{' { self.key() } else { Cow::default() };
@@ -107,10 +103,8 @@ impl<'a> Parser<'a, '_> {
             if first == b'{' {
                 children.order_by(|a, b| a.name.cmp(&b.name));
             }
-            children.iter().filter(|it| !it.is_skipped).fold(u64::from(first), |digest, it| {
-                let seed = xxh3_64_with_seed(it.name.as_bytes(), digest);
-                xxh3_64_with_seed(&it.digest.to_le_bytes(), seed)
-            })
+            let hashes = children.iter().map(|it| xxh3_64_with_seed(it.name.as_bytes(), it.digest));
+            xxh3_64_with_seed(&[first], hashes.fold(0, u64::wrapping_add))
         } else {
             xxh3_64(self.token().as_bytes())
         };
@@ -121,33 +115,33 @@ impl<'a> Parser<'a, '_> {
 /// Non-overlapping changes to a JSON text, each a byte range and its replacement. An empty range
 /// adds a field.
 #[derive(Default)]
-pub(super) struct JsonEdits(Vec<(Range<usize>, String)>);
+pub(crate) struct JsonEdits(Vec<(Range<usize>, String)>);
 
 impl JsonEdits {
     /// Adds a field at the end of `object`, unless it has that field or is not an object.
-    pub(super) fn add(&mut self, object: &JsonTree<'_>, name: &str, value: &str) {
+    pub(crate) fn add(&mut self, object: &JsonTree<'_>, name: &str, value: &str) {
         if object.is_object() && object.field(name).is_none() {
             let (at, name) = (object.range().end - 1, serde_json::Value::from(name));
             self.0.push((at..at, format!("{name}:{value}")));
         }
     }
 
-    pub(super) fn replace(&mut self, old: &JsonTree<'_>, new: &str) {
+    pub(crate) fn replace(&mut self, old: &JsonTree<'_>, new: &str) {
         self.0.push((old.range(), new.into()));
     }
 
     /// Returns the changed text. `json` is the text that the trees were built from.
-    pub(super) fn apply(mut self, json: &RawValue) -> Box<RawValue> {
+    pub(crate) fn apply(mut self, json: &str) -> String {
         self.0.order_by_key(|(range, _)| range.start);
         let (mut text, mut copied) = (String::new(), 0);
         for (range, new) in self.0 {
-            text.push_str(&json.get()[copied..range.start]);
+            text.push_str(&json[copied..range.start]);
             if range.is_empty() && !text.trim_end().ends_with('{') {
                 text.push(',');
             }
             text.push_str(&new);
             copied = range.end;
         }
-        RawValue::from_string(text + &json.get()[copied..]).expect("each edit keeps the text valid")
+        text + &json[copied..]
     }
 }
