@@ -7,8 +7,10 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitStatus, LimitTarget};
 use crate::MeshHandle;
 
 impl MeshHandle {
-    /// Sets a limit over all nodes, replacing the one with the same target. Returns `false` if
-    /// exactly this limit was set already.
+    /// Sets a limit over all nodes. Returns `false` if exactly this limit was set already.
+    ///
+    /// The values that `limit` does not name stay as they are. A new target gets them from the more
+    /// general pattern that has applied to it so far.
     ///
     /// The limit is kept in the store, so it survives restarts, and it takes precedence over a
     /// [default](crate::MeshBuilder::limit) for the same target. It applies to jobs that are
@@ -49,8 +51,7 @@ impl MeshHandle {
     /// Removes the limit that has exactly this target. Returns `false` if there was none.
     ///
     /// A removed [default](crate::MeshBuilder::limit) is restored when a node that declares it
-    /// starts. To lift a default permanently, set [`Limit::new()`] instead, which restricts
-    /// nothing.
+    /// starts. To lift a default permanently, set [`Limit::unlimited()`] instead.
     ///
     /// # Errors
     ///

@@ -16,6 +16,8 @@ use meshwork_protocol::store::CrashRule;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_protocol::store::StoreError;
 
+use crate::setup::overlay::overlay;
+
 /// The database in which a node keeps jobs and leases. All nodes of a mesh must use the same store.
 ///
 /// Pass it to [`Mesh::on`](crate::Mesh::on). The database is opened when the node starts.
@@ -102,24 +104,33 @@ impl Default for StoreSettings {
 }
 
 impl StoreSettings {
-    /// Copies these settings from the options of `store`.
+    /// Takes the options of `store` that differ from their defaults.
     pub(crate) fn take_from(&mut self, store: &Store) {
-        match &store.0 {
-            StoreKind::Memory(crash_rule) => self.crash_rule = *crash_rule,
+        let default = Self::default();
+        let rule = match &store.0 {
+            StoreKind::Memory(crash_rule) => *crash_rule,
             #[cfg(feature = "sqlite")]
             StoreKind::Sqlite { options, shared_file, .. } => {
-                self.shared_file |= *shared_file;
-                (self.durability, self.busy_wait) = (options.durability, options.busy_wait);
-                (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
+                overlay(&mut self.shared_file, *shared_file, default.shared_file);
+                overlay(&mut self.durability, options.durability, default.durability);
+                overlay(&mut self.busy_wait, options.busy_wait, default.busy_wait);
+                overlay(&mut self.auto_migrate, options.upgrade, default.auto_migrate);
+                options.crash_rule
             }
             #[cfg(feature = "postgres-no-provider")]
             StoreKind::Postgres(options) => {
-                (self.connections, self.busy_wait) = (options.connections, options.busy_wait);
-                self.connection_idle_timeout = options.connection_idle_timeout;
-                (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
+                overlay(&mut self.connections, options.connections, default.connections);
+                let idle = options.connection_idle_timeout;
+                overlay(&mut self.connection_idle_timeout, idle, default.connection_idle_timeout);
+                overlay(&mut self.busy_wait, options.busy_wait, default.busy_wait);
+                overlay(&mut self.auto_migrate, options.upgrade, default.auto_migrate);
+                options.crash_rule
             }
-            StoreKind::Shared(_) => {}
-        }
+            StoreKind::Shared(_) => return,
+        };
+        let (own, default) = (&mut self.crash_rule, default.crash_rule);
+        overlay(&mut own.crash_budget, rule.crash_budget, default.crash_budget);
+        overlay(&mut own.lapse_budget, rule.lapse_budget, default.lapse_budget);
     }
 
     /// Copies these settings into the options of `store`.

@@ -17,7 +17,7 @@ async fn rules_can_shorten_or_extend_default_retention() {
 }
 
 #[test_macros::actix]
-async fn node_without_its_own_retention_rules_follows_the_stored_rules() {
+async fn node_without_its_own_retention_rules_follows_only_the_long_stored_rules() {
     tokio::join!(prune_under_rules(Some("b"), false), prune_under_rules(Some("c"), false));
 }
 
@@ -67,11 +67,13 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
         age_jobs();
         mesh = Mesh::builder(name).store(Store::shared(store)).start().await.unwrap();
     }
-    eventually("the last two are deleted", async || {
-        mesh.lookup(vec![id(kept), id(kept + 1)]).await.unwrap().is_empty()
+    // The short rule of `ping` lapses with `b`, and the long rule of its queue stays.
+    let first = kept + u64::from(successor.is_some());
+    eventually("the last jobs are deleted", async || {
+        mesh.lookup((first..kept + 2).map(id).collect::<Vec<_>>()).await.unwrap().is_empty()
     })
     .await;
-    assert_eq!(mesh.counts().await.unwrap().of(meshwork::admin::JobState::Succeeded), kept);
+    assert_eq!(mesh.counts().await.unwrap().of(meshwork::admin::JobState::Succeeded), first);
 }
 
 #[test_macros::actix]

@@ -1,5 +1,4 @@
-//! Runs the manual's commands for backups and for a worker that cron starts, and the commands that a
-//! warning recommends.
+//! Runs the manual's commands for backups and for a worker that cron starts.
 
 use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::workspace;
@@ -64,21 +63,4 @@ fn worker_that_cron_starts_runs_jobs_and_missed_ticks_and_deletes_old_jobs() {
     query(&shell, "UPDATE job_states SET finished_ms = 1");
     shell.run(0, &worker);
     assert_eq!(query(&shell, "SELECT count(*) FROM job"), "0");
-}
-
-#[test]
-fn leftover_short_retention_causes_a_warning_until_a_suggested_command_is_run() {
-    const WARNING: &str = "a short retention period still applies";
-    for remedy in ["meshwork retention remove", "meshwork retention set"] {
-        let shell = ShellDir::new();
-        let outputs = |flags: &str| {
-            ["node --until-idle", "doctor"]
-                .map(|it| shell.run(0, &format!("meshwork {it} --bind 127.0.0.1:0 {flags}")))
-        };
-        assert!(!outputs("--retention-succeeded 1m").concat().contains(WARNING));
-        let [node, doctor] = outputs("");
-        assert!(node.contains(WARNING) && doctor.contains(WARNING), "{node}{doctor}");
-        shell.run(0, node.split('`').find(|it| it.starts_with(remedy)).unwrap());
-        assert!(!outputs("").concat().contains(WARNING));
-    }
 }

@@ -3,6 +3,7 @@
 use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
 use meshwork_protocol::store::inspect::census::ReadClock;
+use meshwork_protocol::store::limits::changes::resolve;
 use meshwork_protocol::store::limits::rules::{InvalidLimit, Limit, LimitTarget};
 use meshwork_protocol::store::{
     RequestDrain, SetLimit, SetPaused, StoreError, StoreResult, WasQueueUsed,
@@ -66,15 +67,17 @@ impl Admin<'_> {
         self.store.call(WasQueueUsed { queue }).await
     }
 
-    /// Sets the limit of `target`. Removes the limit if `limit` is `None`. Returns whether anything
-    /// changed.
+    /// Changes the values that `limit` names in the limit of `target`. Removes the limit if `limit` is
+    /// `None`. Returns whether anything changed.
     pub async fn set_limit(
         self,
         target: LimitTarget,
         limit: Option<Limit>,
     ) -> Result<bool, LimitError> {
-        limit.unwrap_or_default().check()?;
         target.check()?;
+        let rules = self.limits(Some(0)).await?;
+        let rules: Vec<_> = rules.into_iter().map(|it| (it.target, it.limit)).collect();
+        let limit = limit.map(|change| resolve(&target, change, &rules)).transpose()?;
         let has_changed = self.store.call(SetLimit { target, limit, is_default: false }).await?;
         if has_changed {
             self.wake();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::retention::policy::{
-    LeftoverRule, NodeRetention, Periods, Policy, RetentionError, RetentionStatus,
+    DeclaredPeriods, Periods, Policy, RetentionError, RetentionStatus,
 };
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 
@@ -45,7 +45,7 @@ impl Admin<'_> {
     pub async fn declare_retention(
         self,
         node: &NodeId,
-        periods: &NodeRetention,
+        periods: &DeclaredPeriods,
     ) -> StoreResult<Policy> {
         let declared =
             self.edit_policy(|policy| policy.declare(node, periods).map(|()| policy.clone()));
@@ -53,13 +53,6 @@ impl Admin<'_> {
             RetentionError::Store(error) => error,
             error => StoreError::Unusable(error.to_string()),
         })
-    }
-
-    /// Lists the rules that came from a node's settings, but that no live node declares any more.
-    /// Only rules that delete jobs sooner than the default are included.
-    pub async fn leftover_retention(self) -> StoreResult<Vec<LeftoverRule>> {
-        let policy = Policy::decode(&self.state(Policy::key()).await?)?;
-        Ok(self.observe_nodes(policy).await?.leftovers())
     }
 
     /// Notes in `policy` which of its nodes have a lease.

@@ -85,8 +85,8 @@ impl Limits {
 /// A tenant's scheduling weight and limits.
 ///
 /// Each node applies these options separately: they are not limits on the whole mesh. Pass them to
-/// `MeshBuilder::tenant` for one tenant, or to `MeshBuilder::tenants` for all tenants without
-/// options of their own.
+/// `MeshBuilder::tenant` for one tenant, or to `MeshBuilder::tenants` for all tenants. Both change
+/// only the options that were set.
 ///
 /// # Examples
 ///
@@ -109,11 +109,21 @@ pub struct TenantOptions {
     pub limits: Limits,
     /// The queueing delay above which new jobs are rejected. See [`wait_max`](Self::wait_max()).
     pub wait_max: Option<Duration>,
+    named: NamedOptions,
+}
+
+/// The options that a method has set, even if to the default value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct NamedOptions {
+    weight: bool,
+    concurrency: bool,
+    rate: bool,
+    wait_max: bool,
 }
 
 impl Default for TenantOptions {
     fn default() -> Self {
-        Self { weight: 1, limits: Limits::default(), wait_max: None }
+        Self { weight: 1, limits: Limits::default(), wait_max: None, named: NamedOptions::default() }
     }
 }
 
@@ -130,7 +140,7 @@ impl TenantOptions {
     /// with weight 1.
     #[must_use]
     pub fn weight(mut self, weight: u32) -> Self {
-        self.weight = weight;
+        (self.weight, self.named.weight) = (weight, true);
         self
     }
 
@@ -167,6 +177,46 @@ impl TenantOptions {
     pub fn wait_max(mut self, wait: Duration) -> Self {
         self.wait_max = Some(wait);
         self
+    }
+
+    /// Removes the [concurrency](Self::concurrency) limit that the tenant would otherwise have.
+    #[must_use]
+    pub fn without_concurrency(mut self) -> Self {
+        (self.limits.concurrency, self.named.concurrency) = (None, true);
+        self
+    }
+
+    /// Removes the [rate](Self::rate) limit that the tenant would otherwise have.
+    #[must_use]
+    pub fn without_rate(mut self) -> Self {
+        (self.limits.rate, self.named.rate) = (None, true);
+        self
+    }
+
+    /// Removes the [`wait_max`](Self::wait_max()) that the tenant would otherwise have.
+    #[must_use]
+    pub fn without_wait_max(mut self) -> Self {
+        (self.wait_max, self.named.wait_max) = (None, true);
+        self
+    }
+
+    /// Returns `base` with the options that were set in `self`, by a method or through their field.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn over(self, mut base: Self) -> Self {
+        if self.named.weight || self.weight != Self::default().weight {
+            base.weight = self.weight;
+        }
+        if self.named.concurrency || self.limits.concurrency.is_some() {
+            base.limits.concurrency = self.limits.concurrency;
+        }
+        if self.named.rate || self.limits.rate.is_some() {
+            base.limits.rate = self.limits.rate;
+        }
+        if self.named.wait_max || self.wait_max.is_some() {
+            base.wait_max = self.wait_max;
+        }
+        base
     }
 
     /// Checks that all options are in range.

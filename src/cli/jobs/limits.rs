@@ -12,7 +12,7 @@ use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, push};
-use crate::limits::{LimitScope, LimitStatus, LimitTarget};
+use crate::limits::{LimitError, LimitScope, LimitStatus, LimitTarget};
 use crate::setup::parse_duration;
 
 #[derive(Args, Clone, Debug)]
@@ -45,30 +45,32 @@ enum LimitCommand {
 #[derive(Args, Clone, Debug)]
 #[command(
     about = "Set a limit",
-    long_about = "Sets a limit over all nodes, and replaces all values of an earlier limit with the \
-                  same pattern. Only jobs that have already started are exempt.\n\n\
+    long_about = "Sets a limit over all nodes, and changes only the values that you name. A new \
+                  pattern gets the others from the more general pattern that has applied so far. \
+                  Only jobs that have already started are exempt.\n\n\
                   A pattern that ends with `*` gives each matching name a limit of its own. If \
                   several patterns match a name, the exact one applies, or else the longest.",
     after_help = "Examples:\n  \
                   meshwork limits set 'partner/*' --concurrency 2\n  \
                   meshwork limits set partner/acme --unlimited\n  \
                   meshwork limits set mail --of queue --rate 600/1m --burst 10\n  \
+                  meshwork limits set mail --of queue --rate none\n  \
                   meshwork limits set '*' --of tenant --concurrency 50"
 )]
 struct SetArgs {
     #[command(flatten)]
     target: TargetArgs,
 
-    /// Maximum number of jobs that run at a time, 1 to 1000000
-    #[arg(long, value_name = "N", required_unless_present_any = ["rate", "burst", "unlimited"])]
-    concurrency: Option<u32>,
+    /// Maximum number of jobs that run at a time, 1 to 1000000, or none
+    #[arg(long, value_name = "N", value_parser = parse_concurrency, required_unless_present_any = ["rate", "burst", "unlimited"])]
+    concurrency: Option<OrNone<u32>>,
 
-    /// Maximum number of starts per period, such as 10/1s or 5000/24h
-    #[arg(long, value_name = "N/TIME", value_parser = parse_rate)]
-    rate: Option<(u32, Duration)>,
+    /// Maximum number of starts per period, such as 10/1s or 5000/24h, or none
+    #[arg(long, value_name = "N/TIME", value_parser = parse_rate_or_none)]
+    rate: Option<OrNone<(u32, Duration)>>,
 
     /// Number of jobs that may start at once after a pause [default: the N of --rate]
-    #[arg(long, value_name = "N", requires = "rate")]
+    #[arg(long, value_name = "N")]
     burst: Option<u32>,
 
     /// Exempt these names from a shorter pattern's limit, or from a default in the program
@@ -125,12 +127,34 @@ impl TargetArgs {
     }
 }
 
+/// A flag's value, which is `None` if the user wrote `none`.
+#[derive(Clone, Copy, Debug)]
+struct OrNone<T>(Option<T>);
+
 impl SetArgs {
     fn limit(&self) -> Limit {
-        let mut limit = self.rate.map_or_else(Limit::new, |(n, per)| Limit::new().rate(n, per));
-        (limit.concurrency, limit.burst) = (self.concurrency, self.burst);
-        limit
+        let limit = if self.unlimited { Limit::unlimited() } else { Limit::new() };
+        let limit = match self.concurrency {
+            Some(OrNone(Some(jobs))) => limit.concurrency(jobs),
+            Some(OrNone(None)) => limit.without_concurrency(),
+            None => limit,
+        };
+        let limit = match self.rate {
+            Some(OrNone(Some((starts, per)))) => limit.rate(starts, per),
+            Some(OrNone(None)) => limit.without_rate(),
+            None => limit,
+        };
+        self.burst.map_or(limit, |starts| limit.burst(starts))
     }
+}
+
+fn parse_concurrency(text: &str) -> Result<OrNone<u32>, &'static str> {
+    let jobs = (text != "none").then(|| text.parse()).transpose();
+    jobs.map(OrNone).map_err(|_| "expected 1 to 1000000, or none")
+}
+
+fn parse_rate_or_none(text: &str) -> Result<OrNone<(u32, Duration)>, String> {
+    (text != "none").then(|| parse_rate(text)).transpose().map(OrNone)
 }
 
 /// Parses `10/1s`, and also `10/s`.
@@ -163,18 +187,22 @@ fn list(args: &StoreArgs) -> ExitCode {
 }
 
 fn change(target: &LimitTarget, limit: Option<Limit>, args: &StoreArgs) -> ExitCode {
-    if let Err(error) = target.check().and_then(|()| limit.unwrap_or_default().check()) {
-        output::err(&format!("error: {error}"));
-        return ExitCode::from(2);
-    }
     database::with_admin(args.db.as_ref(), async |admin| {
-        let has_changed = admin.set_limit(target.clone(), limit).await?;
+        let has_changed = match admin.set_limit(target.clone(), limit).await {
+            Err(LimitError::Invalid(error)) => {
+                output::err(&format!("error: {error}"));
+                return Ok(ExitCode::from(2));
+            }
+            set => set?,
+        };
         admin.mark(has_changed, format!("the limit of {target} was changed")).await;
         if limit.is_none() && !has_changed {
             return Err(
                 format!("there is no limit of {target}; `meshwork limits` lists them").into()
             );
         }
+        let limits = admin.limits(Some(0)).await?;
+        let limit = limits.iter().find(|it| it.target == *target).map(|it| it.limit);
         output::out(&if args.json {
             let LimitTarget { scope, pattern, .. } = target;
             json!({ "scope": scope, "pattern": pattern, "limit": limit, "changed": has_changed })

@@ -27,6 +27,8 @@ use crate::periodic::cron::Schedule;
 use crate::periodic::declaration::ScheduleDeclaration;
 #[cfg(target_os = "linux")]
 use crate::setup::config::PassSettings;
+#[cfg(target_os = "linux")]
+use crate::setup::overlay::overlay;
 
 impl MeshBuilder {
     /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.
@@ -217,12 +219,14 @@ impl MeshBuilder {
 
     /// Enables passes, which are shared-memory calls to worker processes on the same machine.
     ///
-    /// Handlers and the rest of the program submit passes through [`Mesh::passes`](crate::Mesh::passes). The options in
-    /// `passes` replace any `passes.*` settings applied earlier.
+    /// Handlers and the rest of the program submit passes through [`Mesh::passes`](crate::Mesh::passes). The options that
+    /// `passes` leaves at their defaults keep the values of the `passes.*` settings.
     #[cfg(target_os = "linux")]
     pub fn passes(mut self, passes: PassesBuilder) -> Self {
         let (no_worker_after, orphans_after) = passes.bounds();
-        self.config.of_passes = PassSettings { no_worker_after, orphans_after };
+        let (own, default) = (&mut self.config.of_passes, PassSettings::default());
+        overlay(&mut own.no_worker_after, no_worker_after, default.no_worker_after);
+        overlay(&mut own.orphans_after, orphans_after, default.orphans_after);
         self.program.passes = Some(passes);
         self
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
-use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::retention::periods::{Retention, given_periods, rules_of};
 use meshwork_protocol::store::jobs::retention::sweeps::RuleScope;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
@@ -21,6 +20,7 @@ use crate::setup::config::sources;
 #[cfg(feature = "settings")]
 use crate::setup::config::sources::SettingError;
 use crate::setup::config::{ConfigError, keys};
+use crate::setup::overlay::overlay;
 use crate::setup::placement::Placement;
 use crate::stores::store::Store;
 use crate::wiring::links::Links;
@@ -207,8 +207,8 @@ impl MeshBuilder {
 
     /// Sets the database that holds jobs and leases. Defaults to [`Store::memory`].
     ///
-    /// Call this before [`busy_wait`](Self::busy_wait) and the other methods that configure the
-    /// store. It overwrites their values with the options in `store`.
+    /// The options that `store` leaves at their defaults keep the values that
+    /// [`busy_wait`](Self::busy_wait) and the other settings have given them.
     pub fn store(mut self, store: Store) -> Self {
         self.config.of_store.take_from(&store);
         self.config.store = store;
@@ -377,8 +377,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets the weight and limits of one tenant on this node, overriding
-    /// [`tenants`](Self::tenants).
+    /// Sets the weight and limits of one tenant on this node. The options that `options` does not
+    /// set come from [`tenants`](Self::tenants).
     ///
     /// `name` must be 1 to 64 bytes of visible text.
     ///
@@ -395,16 +395,19 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets the weight and limits of every tenant that is not configured with
-    /// [`tenant`](Self::tenant). Defaults to equal weights and no limits.
+    /// Sets the weight and limits of every tenant, which [`tenant`](Self::tenant) can override.
+    /// Only the options that `options` sets are changed. Defaults to equal weights and no limits.
     pub fn tenants(mut self, options: TenantOptions) -> Self {
-        self.config.other_tenants = options;
+        self.config.other_tenants = options.over(self.config.other_tenants);
         self
     }
 
     /// Sets a default for a limit over all nodes. A string selects
     /// [limit keys](crate::Enqueue::limit), and [`LimitTarget`] also selects tenants, queues or
     /// handlers.
+    ///
+    /// The values that `limit` does not name come from an earlier call with the same target, or else
+    /// from the builder's more general pattern.
     ///
     /// The node stores this default before claiming its first job. The new default replaces an
     /// earlier default for the same target. It does not replace a limit from
@@ -424,7 +427,7 @@ impl MeshBuilder {
     ///     .limit(LimitTarget::tenant("*"), Limit::new().concurrency(50));
     /// ```
     pub fn limit(mut self, target: impl Into<LimitTarget>, limit: Limit) -> Self {
-        self.program.limits.insert(target.into(), limit);
+        self.program.limits.push((target.into(), limit));
         self
     }
 
@@ -584,7 +587,8 @@ impl MeshBuilder {
     /// cancelled jobs, and 30 days for dead jobs.
     ///
     /// The periods that you set are written to the store, and apply to the whole mesh. Periods that
-    /// you leave out keep their stored values. While nodes disagree, the longer period applies.
+    /// you leave out do not change. While nodes disagree, the longer period applies. Once no running
+    /// node sets a period, it lapses if it is shorter than the default, and otherwise stays.
     /// [`Mesh::set_retention`](crate::MeshHandle::set_retention) takes precedence.
     ///
     /// # Examples
@@ -598,27 +602,24 @@ impl MeshBuilder {
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
     /// ```
     pub fn retention(mut self, retention: Retention) -> Self {
-        self.config.retention = given_periods(retention)
-            .map(|(state, age)| (state.name().into(), age))
-            .collect_ordered();
+        let periods = given_periods(retention).map(|(state, age)| (state.name().into(), age));
+        self.config.retention.extend(periods);
         self
     }
 
     /// Sets the [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
-    /// The periods also apply to jobs that have already finished. The store keeps the periods until
-    /// [`Mesh::remove_retention`](crate::MeshHandle::remove_retention) removes them. A period that you
-    /// leave out keeps the value that is stored for this handler. If no value is stored, the period
-    /// gets its default.
+    /// The periods also apply to jobs that have already finished. For a period that you leave out,
+    /// the jobs follow their queue or the whole mesh.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
-        self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
+        self.config.add_retention_rules(rules_of(RuleScope::Handler, handler, retention));
         self
     }
 
     /// Like [`handler_retention`](Self::handler_retention), but for the jobs of one queue. A
     /// handler's periods take precedence.
     pub fn queue_retention(mut self, queue: &str, retention: Retention) -> Self {
-        self.config.retention_rules.extend(rules_of(RuleScope::Queue, queue, retention));
+        self.config.add_retention_rules(rules_of(RuleScope::Queue, queue, retention));
         self
     }
 
@@ -634,11 +635,17 @@ impl MeshBuilder {
         self
     }
 
-    /// Replaces all settings of the SWIM membership protocol, including
-    /// [`protocol_period`](Self::protocol_period). The defaults suit up to hundreds of nodes in one
-    /// region.
+    /// Changes the settings of the SWIM membership protocol in which `swim` differs from the default.
+    /// The defaults suit up to hundreds of nodes in one region.
     pub fn swim(mut self, swim: SwimConfig) -> Self {
-        self.config.swim = swim;
+        let (own, usual) = (&mut self.config.swim, SwimConfig::default());
+        overlay(&mut own.protocol_period, swim.protocol_period, usual.protocol_period);
+        overlay(&mut own.indirect_ping_count, swim.indirect_ping_count, usual.indirect_ping_count);
+        overlay(&mut own.suspicion_multiplier, swim.suspicion_multiplier, usual.suspicion_multiplier);
+        overlay(&mut own.retransmit_multiplier, swim.retransmit_multiplier, usual.retransmit_multiplier);
+        overlay(&mut own.sync_interval, swim.sync_interval, usual.sync_interval);
+        overlay(&mut own.redial_interval_max, swim.redial_interval_max, usual.redial_interval_max);
+        overlay(&mut own.tombstone_retention, swim.tombstone_retention, usual.tombstone_retention);
         self
     }
 

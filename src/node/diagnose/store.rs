@@ -78,8 +78,10 @@ async fn read(
         mesh.map(|mesh| Some(StoredMesh { mesh, leases, nodes })).map_err(|e| e.to_string())
     };
     let known = known.await;
-    if known.is_ok() {
-        found.extend(retention(config, &store).await);
+    if known.is_ok()
+        && let Err(error) = Admin::new(&store, None).retention_periods().await
+    {
+        found.push(Severity::Error.of("store", error));
     }
     if !matches!(config.store.0, StoreKind::Shared(_)) {
         store.close().await;
@@ -92,20 +94,6 @@ async fn read(
         Err(error) => Severity::Error.of("store", error),
     });
     known.ok()?
-}
-
-/// Warns of short retention periods that are still stored, although neither a live node nor
-/// `config` declares them.
-async fn retention(config: &Config, store: &StoreHandle) -> Vec<Finding> {
-    let mut rules = match Admin::new(store, None).leftover_retention().await {
-        Ok(rules) => rules,
-        Err(error) => return vec![Severity::Error.of("store", error)],
-    };
-    let own = config.declared_retention();
-    rules.retain(|rule| !own.declares(&rule.selector));
-    let problem =
-        "a short retention period still applies, although no running node has that setting";
-    rules.iter().map(|rule| Severity::Warning.of("store", format!("{problem}: {rule}"))).collect()
 }
 
 #[cfg(feature = "sqlite")]

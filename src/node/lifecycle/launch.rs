@@ -31,7 +31,8 @@ use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::jobs::retention::Pruner;
-use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
+use meshwork_protocol::store::jobs::retention::policy::DeclaredPeriods;
+use meshwork_protocol::store::limits::changes::resolve_defaults;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::{Retire, SetLimit};
 use meshwork_protocol::time::Instant;
@@ -80,7 +81,7 @@ pub(crate) struct AppParts {
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> HandlerRegistration + Send>>,
     /// The defaults of mesh-wide limits.
-    pub(crate) limits: BTreeMap<LimitTarget, Limit>,
+    pub(crate) limits: Vec<(LimitTarget, Limit)>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
@@ -100,7 +101,7 @@ impl Default for AppParts {
             hooks: Vec::new(),
             singletons: BTreeMap::new(),
             blocking: Vec::new(),
-            limits: BTreeMap::new(),
+            limits: Vec::new(),
             #[cfg(target_os = "linux")]
             passes: None,
             #[cfg(target_os = "linux")]
@@ -151,7 +152,7 @@ pub(crate) struct StartedNode {
     pub(crate) lease_term: Duration,
     /// Decides when finished jobs are deleted.
     pub(crate) pruner: Pruner,
-    pub(crate) retention: NodeRetention,
+    pub(crate) retention: DeclaredPeriods,
     /// The value that `Mesh::drain_limit` returns.
     pub(crate) drain_limit: Duration,
     /// Publishes the reason why the node stopped.
@@ -164,10 +165,8 @@ pub(crate) async fn start_actors(
     mut program: AppParts,
 ) -> Result<(StartedNode, NodeRunners), StartError> {
     let checked = check(&config)?;
-    for (target, limit) in &program.limits {
-        let checked = target.check().and_then(|()| limit.check());
-        checked.map_err(|error| StartError::Limit { target: target.clone(), error })?;
-    }
+    program.limits = resolve_defaults(&program.limits)
+        .map_err(|(target, error)| StartError::Limit { target, error })?;
     config.reconcile();
     config.of_store.put_into(&mut config.store);
     #[cfg(target_os = "linux")]

@@ -7,7 +7,7 @@
 //!
 //! The stored retention rules are read before each batch. If they have changed, the node first
 //! writes its own configured periods again, because the store may have lost them. Every node also
-//! rewrites its periods once a minute, which resolves any disagreement with a node that has left.
+//! rewrites its periods once a minute, which ends the short periods of nodes that have left.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::jobs::retention::policy::{
-    LeftoverRule, NodeRetention, Periods, Policy, RetentionStatus,
+    DeclaredPeriods, Periods, Policy, RetentionStatus,
 };
 use meshwork_protocol::store::jobs::retention::{PRUNE_EVERY, PRUNE_KEY, Pruner};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
@@ -40,12 +40,11 @@ pub(crate) fn pruner(store: &Store) -> Pruner {
 pub(crate) async fn prune(
     pruner: watch::Sender<Pruner>,
     me: NodeId,
-    declared: NodeRetention,
+    declared: DeclaredPeriods,
     store: StoreHandle,
     recipients: RetentionRecipients,
 ) {
     let (admin, mut reported) = (Admin::new(&store, None), Vec::new());
-    let mut leftovers = Vec::new();
     let mut known: Option<Periods> = None;
     let mut declare_at = Clock.now() + FIRST_AFTER;
     loop {
@@ -66,7 +65,6 @@ pub(crate) async fn prune(
             declare_at = Clock.now() + PRUNE_EVERY;
             let policy = admin.declare_retention(&me, &declared).await?;
             reported = report_disagreements(&policy, &me, &reported);
-            leftovers = report_leftovers(&policy, &leftovers);
             let periods = policy.periods();
             if known.as_ref() != Some(&periods) {
                 if known.is_some() || periods != Periods::default() {
@@ -110,21 +108,6 @@ fn report_disagreements(
             periods_ms = %serde_json::json!(rule.disagreement),
             runbook = "docs/runbook/stores.md#retention-differs",
             "nodes disagree about a retention period; the longest applies",
-        );
-    }
-    rules
-}
-
-/// Returns the short retention rules that no live node declares anymore, and logs those that are
-/// not yet `reported`. A check at startup would miss them in a rolling deployment, because the old
-/// nodes are still running then.
-fn report_leftovers(policy: &Policy, reported: &[LeftoverRule]) -> Vec<LeftoverRule> {
-    let rules = policy.leftovers();
-    for rule in rules.iter().filter(|rule| !reported.contains(rule)) {
-        tracing::warn!(
-            %rule,
-            runbook = "docs/runbook/stores.md#leftover-retention",
-            "a short retention period still applies, although no running node has that setting",
         );
     }
     rules

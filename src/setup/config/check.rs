@@ -100,8 +100,9 @@ fn check_tenants(given: &Config) -> Result<TenantOptionsMap, ConfigError> {
     for (name, options) in &given.tenants {
         let tenant = Tenant::new(name)
             .map_err(|error| ConfigError::TenantName { name: name.clone(), error })?;
+        let options = options.over(*tenants.of(&tenant));
         options.check().map_err(wrong(name))?;
-        tenants.named.insert(tenant, *options);
+        tenants.named.insert(tenant, options);
     }
     Ok(tenants)
 }

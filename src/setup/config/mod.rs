@@ -80,7 +80,8 @@ pub(crate) struct Config {
     pub(crate) retention_rules: Vec<RetentionRule>,
     pub(crate) of_passes: PassSettings,
     pub(crate) swim: SwimConfig,
-    /// Options by tenant name. The names are validated with the other settings.
+    /// Changes to `other_tenants` by tenant name, in the order in which they apply. The names are
+    /// validated with the other settings.
     pub(crate) tenants: Vec<(String, TenantOptions)>,
     pub(crate) other_tenants: TenantOptions,
     pub(crate) blocking_threads: usize,
@@ -94,6 +95,12 @@ pub(crate) struct Config {
 pub(crate) struct PassSettings {
     pub(crate) no_worker_after: Duration,
     pub(crate) orphans_after: Duration,
+}
+
+impl Default for PassSettings {
+    fn default() -> Self {
+        Self { no_worker_after: PASS_NO_WORKER_AFTER, orphans_after: PASS_ORPHANS_AFTER }
+    }
 }
 
 impl Config {
@@ -142,10 +149,7 @@ impl Config {
             drain_limit: Duration::from_secs(30),
             retention: DeclaredPeriods::new(),
             retention_rules: Vec::new(),
-            of_passes: PassSettings {
-                no_worker_after: PASS_NO_WORKER_AFTER,
-                orphans_after: PASS_ORPHANS_AFTER,
-            },
+            of_passes: PassSettings::default(),
             swim: SwimConfig::default(),
             tenants: Vec::new(),
             other_tenants: TenantOptions::default(),

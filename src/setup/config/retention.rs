@@ -3,15 +3,23 @@
 use std::time::Duration;
 
 use meshwork_protocol::store::jobs::retention::periods::Retention;
-use meshwork_protocol::store::jobs::retention::policy::{NodeRetention, RETENTION_RULES_MAX};
+use meshwork_protocol::store::jobs::retention::policy::{DeclaredPeriods, RETENTION_RULES_MAX};
 use meshwork_protocol::store::jobs::retention::sweeps::{RetentionRule, check_rule};
 
 use crate::setup::config::{Config, ConfigError, redacted};
 
 impl Config {
     /// Returns the retention periods that the node stores for the mesh.
-    pub(crate) fn declared_retention(&self) -> NodeRetention {
-        NodeRetention::new(self.retention.clone(), &self.retention_rules)
+    pub(crate) fn declared_retention(&self) -> DeclaredPeriods {
+        let mut periods = self.retention.clone();
+        periods.extend(self.retention_rules.iter().map(|rule| (rule.selector(), rule.age)));
+        periods
+    }
+
+    /// Adds rules for handlers and queues, which replace earlier rules with the same selectors.
+    pub(crate) fn add_retention_rules(&mut self, rules: Vec<RetentionRule>) {
+        self.retention_rules.retain(|old| rules.iter().all(|new| new.selector() != old.selector()));
+        self.retention_rules.extend(rules);
     }
 }
 

@@ -161,7 +161,7 @@ impl Setting {
                 "rules such as succeeded:handler:ping=1h or dead:queue:mail=none".into()
             }
             SettingField::QueueSlots(_) => {
-                "queue=slots pairs such as mail=2, each with 1 to 65536 slots".into()
+                "queue=slots pairs such as mail=2, each with 1 to 65536 slots or `none`".into()
             }
             SettingField::Store(_) => {
                 "a SQLite file, `postgres://user@host/database`, or `memory`".into()
@@ -300,18 +300,19 @@ impl Setting {
             }
             SettingField::RetentionRules => {
                 let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
-                config.retention_rules =
-                    rules.map(|rule| self.rule(rule)).collect::<Result<_, _>>()?;
+                let rules = rules.map(|rule| self.rule(rule)).collect::<Result<_, _>>()?;
+                config.add_retention_rules(rules);
             }
             SettingField::QueueSlots(at) => {
-                let caps = text.split(',').map(str::trim).filter(|cap| !cap.is_empty());
-                *at(config) = caps
-                    .map(|cap| {
-                        let wrong = || self.unreadable(cap, "a queue=slots pair, such as mail=2");
-                        let (name, slots) = cap.rsplit_once('=').ok_or_else(wrong)?;
-                        Ok((name.trim().into(), slots.trim().parse().map_err(|_| wrong())?))
-                    })
-                    .collect::<Result<_, ConfigError>>()?;
+                for cap in text.split(',').map(str::trim).filter(|cap| !cap.is_empty()) {
+                    let wrong = || self.unreadable(cap, "a queue=slots pair, such as mail=2");
+                    let (name, slots) = cap.rsplit_once('=').ok_or_else(wrong)?;
+                    let (name, slots) = (name.trim(), slots.trim());
+                    at(config).retain(|(queue, _)| queue != name);
+                    if slots != NONE {
+                        at(config).push((name.into(), slots.parse().map_err(|_| wrong())?));
+                    }
+                }
                 queues::caps(at(config))?;
             }
             SettingField::Store(at) => {
@@ -321,13 +322,15 @@ impl Setting {
             }
             SettingField::Tags(at) => {
                 let tags = text.split(',').map(str::trim).filter(|tag| !tag.is_empty());
-                *at(config) = tags
+                let tags: Vec<(String, String)> = tags
                     .map(|tag| {
                         let wrong = || self.unreadable(tag, "a key=value pair, such as zone=eu");
                         let (key, value) = tag.split_once('=').ok_or_else(wrong)?;
                         Ok((key.trim().into(), value.trim().into()))
                     })
                     .collect::<Result<_, ConfigError>>()?;
+                at(config).retain(|old| tags.iter().all(|new| new.0 != old.0));
+                at(config).extend(tags);
                 tags_of(at(config))?;
             }
             #[cfg(feature = "sqlite")]
@@ -904,7 +907,7 @@ static SETTINGS: &[Setting] = &[
         SettingField::RetentionRules,
         "The periods of single handlers and queues, each as `STATE:handler:NAME=AGE` or \
          `STATE:queue:NAME=AGE`. The age can also be `delivered` or `none`. A handler's rule \
-         takes precedence. Omitting a rule does not remove it.",
+         takes precedence.",
     ),
     Setting::new(
         "passes.no_worker_after",

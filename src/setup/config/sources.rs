@@ -1,7 +1,7 @@
 //! Reads settings from a TOML file, the environment or a single key and value, and renders them as
 //! TOML.
 //!
-//! Each source overwrites earlier values, so the order of the calls is the order of precedence.
+//! Each source overwrites the values that it names, so the order of the calls is the order of precedence.
 
 use std::env;
 use std::fs::Metadata;
@@ -15,7 +15,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
 
-use crate::setup::config::check::check;
+use crate::setup::config::check::{CheckedConfig, check};
 use crate::setup::config::keys::{check_private, read_text};
 use crate::setup::config::settings::{NONE, Setting};
 use crate::setup::config::{Config, ConfigError, redacted};
@@ -25,7 +25,7 @@ const PREFIX: &str = "MESHWORK_";
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
 /// The prefix of the per-tenant tables, `tenant.NAME`.
 const TENANT: &str = "tenant";
-/// The table of default options for tenants that have no table of their own.
+/// The table of default options for every tenant.
 const TENANTS: &str = "tenants";
 /// The prefix of the per-schedule tables, `schedule.NAME`.
 const SCHEDULE: &str = "schedule";
@@ -124,7 +124,7 @@ pub(crate) fn apply_one(config: &mut Config, key: &str, text: &str) -> Result<()
 
 /// Validates the settings and renders them as TOML, without secrets.
 pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
-    let keyring = check(config)?.keyring;
+    let CheckedConfig { keyring, tenants, .. } = check(config)?;
     let mut config = config.clone();
     config.reconcile();
     let mut text = String::new();
@@ -148,8 +148,8 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
             None => text.push_str(&format!("# {key}: {}\n", setting.default())),
         }
     }
-    for (name, options) in std::mem::take(&mut config.tenants) {
-        text.push_str(&format!("\n[{TENANT}.{}]\n", serde_json::Value::from(name)));
+    for (name, options) in tenants.named {
+        text.push_str(&format!("\n[{TENANT}.{}]\n", serde_json::Value::from(name.as_str())));
         config.other_tenants = options;
         for (key, setting) in tenant_settings() {
             let value = setting.show(&mut config).unwrap_or_default();
@@ -181,16 +181,17 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
         return Err(unknown(key));
     };
     Tenant::new(name).map_err(|error| format!("tenant `{name}`: {error}"))?;
-    let known = config.tenants.iter().rposition(|(tenant, _)| tenant == name);
-    let at = known.unwrap_or_else(|| {
-        config.tenants.push((name.to_owned(), TenantOptions::default()));
-        config.tenants.len() - 1
-    });
-    // The setting's accessor points to `other_tenants`, so swap this tenant's options in while
-    // parsing.
-    let others = std::mem::replace(&mut config.other_tenants, config.tenants[at].1);
+    // The setting's accessor points to `other_tenants`, so swap in options that name only this
+    // setting while parsing.
+    let named = match option {
+        "weight" => TenantOptions::new().weight(1),
+        "concurrency" => TenantOptions::new().without_concurrency(),
+        "rate" => TenantOptions::new().without_rate(),
+        _ => TenantOptions::new().without_wait_max(),
+    };
+    let others = std::mem::replace(&mut config.other_tenants, named);
     let read = setting.read(config, text);
-    config.tenants[at].1 = std::mem::replace(&mut config.other_tenants, others);
+    config.tenants.push((name.to_owned(), std::mem::replace(&mut config.other_tenants, others)));
     read.map_err(|error| error.to_string().replacen(setting.key(), key, 1))
 }
 
@@ -361,8 +362,11 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::{Mesh, MeshBuilder};
+    use crate::stores::Retention;
+    use crate::{Mesh, MeshBuilder, Store};
 
     /// Returns a builder with every ranged setting at the bound that `end` picks.
     fn builder_at_bound(end: fn(&str) -> &str) -> MeshBuilder {
@@ -374,6 +378,74 @@ mod tests {
             }
             builder.setting(key, end(&range)).expect("it is in its range")
         })
+    }
+
+    /// Returns the lines of the effective settings that differ from those of `before`.
+    fn changes(before: fn() -> MeshBuilder, change: fn(MeshBuilder) -> MeshBuilder) -> Vec<String> {
+        let (old, new) = (before().to_toml().unwrap(), change(before()).to_toml().unwrap());
+        assert_eq!(old.lines().count(), new.lines().count(), "{new}");
+        old.lines().zip(new.lines()).filter(|(old, new)| old != new).map(|it| it.1.into()).collect()
+    }
+
+    /// Returns a builder that has a value other than the default in each group of settings.
+    fn configured() -> MeshBuilder {
+        let settings = [
+            ("busy_wait", "3s"),
+            ("crash_budget", "9"),
+            ("tags", "role=db,zone=eu"),
+            ("queue_slots", "mail=2,reports=1"),
+            ("protocol_period", "1s"),
+            ("retention.succeeded", "none"),
+            ("retention.rules", "dead:queue:audit=none"),
+            ("passes.orphans_after", "7m"),
+            ("tenant.acme.weight", "3"),
+            ("tenants.weight", "2"),
+            ("tenants.concurrency", "2"),
+            ("tenants.rate", "5/1s"),
+            ("tenants.wait_max", "9s"),
+        ];
+        let builder = Mesh::on(Store::memory()).id("a");
+        settings.into_iter().fold(builder, |it, (key, text)| it.setting(key, text).unwrap())
+    }
+
+    #[test]
+    fn setting_changes_only_what_it_names() {
+        const DAY: Duration = Duration::from_secs(86_400);
+        const RULES: &str = r#"rules = ["dead:queue:audit=none", "dead:queue:mail=1d"]"#;
+        type Change = fn(MeshBuilder) -> MeshBuilder;
+        let cases: &[(Change, &[&str])] = &[
+            (|it| it.store(Store::memory()), &[]),
+            (|it| it.swim(crate::membership::SwimConfig::default()), &[]),
+            (|it| it.retention(Retention::new().dead(DAY)), &[r#"dead = "1d""#]),
+            (|it| it.queue_retention("mail", Retention::new().dead(DAY)), &[RULES]),
+            (|it| it.setting("retention.rules", "dead:queue:mail=1d").unwrap(), &[RULES]),
+            (|it| it.setting("tags", "zone=us").unwrap(), &[r#"tags = ["role=db", "zone=us"]"#]),
+            (
+                |it| it.setting("queue_slots", "reports=none,sms=3").unwrap(),
+                &[r#"queue_slots = ["mail=2", "sms=3"]"#],
+            ),
+            (|it| it.tenants(TenantOptions::new().weight(1)), &["weight = 1"]),
+            (|it| it.tenants(TenantOptions::new().concurrency(4)), &["concurrency = 4"; 2]),
+            (|it| it.tenant("acme", TenantOptions::new().weight(1)), &["weight = 1"]),
+            (|it| it.tenant("acme", TenantOptions::new().without_rate()), &[r#"rate = "none""#]),
+            (|it| it.setting("tenant.acme.weight", "1").unwrap(), &["weight = 1"]),
+            (|it| it.setting("tenant.acme.rate", "none").unwrap(), &[r#"rate = "none""#]),
+            (|it| it.setting("tenant.acme.wait_max", "none").unwrap(), &[r#"wait_max = "none""#]),
+            (
+                |it| it.setting("tenant.acme.concurrency", "none").unwrap(),
+                &[r#"concurrency = "none""#],
+            ),
+        ];
+        for (nth, (change, expected)) in cases.iter().enumerate() {
+            assert_eq!(changes(configured, *change), *expected, "case {nth}");
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "sqlite")]
+    fn store_keeps_the_settings_that_its_options_leave_at_their_defaults() {
+        let before = || configured().auto_migrate(false).setting("durability", "normal").unwrap();
+        assert_eq!(changes(before, |it| it.store(Store::sqlite("a.db"))), [r#"store = "a.db""#]);
     }
 
     #[test]

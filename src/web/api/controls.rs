@@ -76,14 +76,15 @@ fn target(fields: &RequestFields) -> Result<LimitTarget, ApiError> {
     Ok(target)
 }
 
+/// Reads the body of a `PUT`, which is the whole limit.
 fn limit(body: &RequestFields) -> Result<Limit, ApiError> {
     let count = |name| body.number(name, 1..=LIMIT_COUNT_MAX);
     let per_ms = body.number("per_ms", 1..=LIMIT_PERIOD_MAX.as_secs() * 1_000)?;
     let mut limit = match (count("rate")?, per_ms) {
-        (Some(starts), Some(ms)) => Limit::new().rate(starts, Duration::from_millis(ms)),
+        (Some(starts), Some(ms)) => Limit::unlimited().rate(starts, Duration::from_millis(ms)),
         (Some(_), None) => return Err(body.bad("per_ms", "required with `rate`")),
         (None, Some(_)) => return Err(body.bad("rate", "required with `per_ms`")),
-        (None, None) => Limit::new(),
+        (None, None) => Limit::unlimited(),
     };
     (limit.concurrency, limit.burst) = (count("concurrency")?, count("burst")?);
     // The ranges were checked above, so the only remaining error is a `burst` without a `rate`.

@@ -1,5 +1,6 @@
 //! The requests and rules for mesh-wide limits.
 
 pub mod bounds;
+pub mod changes;
 pub mod gates;
 pub mod rules;

@@ -189,6 +189,9 @@ pub fn excerpt(text: &str) -> String {
 
 /// A concurrency limit, a rate limit or both, over all nodes of the mesh.
 ///
+/// Setting a limit changes only the values that it names. The other values stay as they were for
+/// its target, or for the more general pattern that has applied to the target so far.
+///
 /// # Examples
 ///
 /// ```
@@ -210,13 +213,33 @@ pub struct Limit {
     /// The number of jobs that may start at once after an idle period. `None` means the number of
     /// starts that the rate allows per period.
     pub burst: Option<u32>,
+    /// Whether a missing concurrency or rate removes the earlier value. Never set in a stored limit.
+    pub(super) lifts_concurrency: bool,
+    pub(super) lifts_rate: bool,
 }
 
 impl Limit {
-    /// Returns a limit that restricts nothing. Setting it for a name exempts that name from the
-    /// limit of a more general pattern.
+    /// Returns a limit that names no value yet.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Returns a limit that removes both the concurrency limit and the rate limit. Setting it for a
+    /// name exempts that name from the limit of a more general pattern.
+    pub fn unlimited() -> Self {
+        Self::new().without_concurrency().without_rate()
+    }
+
+    /// Removes the concurrency limit.
+    #[must_use]
+    pub fn without_concurrency(self) -> Self {
+        Self { concurrency: None, lifts_concurrency: true, ..self }
+    }
+
+    /// Removes the rate limit and its burst.
+    #[must_use]
+    pub fn without_rate(self) -> Self {
+        Self { rate: None, burst: None, lifts_rate: true, ..self }
     }
 
     /// Limits how many jobs run at a time. Must be between 1 and 1,000,000.
@@ -304,6 +327,9 @@ pub enum InvalidLimit {
     /// A burst was set without a rate.
     #[error("a burst needs a rate; set a rate too, or leave out the burst")]
     BurstWithoutRate,
+    /// The limit neither sets nor removes a value.
+    #[error("no value is given; set a concurrency or a rate, or use `Limit::unlimited()`")]
+    Empty,
     /// The pattern cannot match any name of its scope.
     #[error("{pattern:?} is not a valid pattern; use {rule}, optionally followed by `*`")]
     Pattern {

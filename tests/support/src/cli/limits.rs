@@ -16,6 +16,19 @@ pub fn manage_limits(db: &[&str]) {
     assert!(tell(set).ends_with(" (no change)\n"));
     assert_eq!(tell("limits set partner/vip --unlimited"), "key partner/vip: unlimited\n");
     tell("limits set mail --of queue --rate 600/1m --burst 5");
+    for (line, expected) in [
+        ("limits set mail --of queue --concurrency 3", "mail: 3 at a time, 600/1m, burst 5\n"),
+        ("limits set mail --of queue --burst 6", "mail: 3 at a time, 600/1m, burst 6\n"),
+        ("limits set mail --of queue --concurrency none", "mail: 600/1m, burst 6\n"),
+        ("limits set partner/vip --concurrency 8", "vip: 8 at a time\n"),
+        ("limits set partner/vip --unlimited", "vip: unlimited\n"),
+        ("limits set partner/new --concurrency 8", "new: 8 at a time, 10/1s, burst 10\n"),
+        ("limits set partner/new --rate none", "new: 8 at a time\n"),
+        ("limits remove partner/new", "new: limit removed\n"),
+    ] {
+        let said = tell(line);
+        assert!(said.ends_with(expected), "{line}: {said}");
+    }
     for _ in 0..3 {
         tell("enqueue hook --limit partner/o'hara%_");
     }
@@ -43,6 +56,7 @@ pub fn manage_limits(db: &[&str]) {
         ("limits set a --rate 1/25h", 2, "must be between 1 ms and 24 hours"),
         ("limits set a --rate often", 2, "such as 10/1s"),
         ("limits set a*b --concurrency 1", 2, "\"a*b\" is not a valid pattern"),
+        ("limits set a --burst 2", 2, "a burst needs a rate"),
         ("limits set a", 2, "--concurrency"),
         ("limits remove partner/acme", 1, "there is no limit of key partner/acme"),
         ("enqueue hook --limit a\tb", 1, "1 to 256 bytes without control characters"),

@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn pruning_retries_old_jobs_that_the_store_could_not_delete() {
         let rules = rules_of(RuleScope::Handler, "h", Retention::indefinite().dead(DAY));
-        let mut pruner = Pruner::new(Retention::indefinite(), rules.into(), Instant::ZERO);
+        let mut pruner = Pruner::new(Retention::indefinite(), rules, Instant::ZERO);
         let job = [PruneCandidate {
             finished_ms: 7,
             id: JobId::from_bytes([1; 16]),
@@ -402,7 +402,7 @@ mod tests {
         let (kept, short) = (Retention::indefinite(), Retention::indefinite().until_delivered());
         for (default, rule, handler) in [(kept, short, "h"), (short, kept, "other")] {
             let rules = rules_of(RuleScope::Handler, "h", rule);
-            let mut pruner = Pruner::new(default, rules.into(), Instant::ZERO);
+            let mut pruner = Pruner::new(default, rules, Instant::ZERO);
             let (handler, queue) = (handler.parse().unwrap(), "q".parse().unwrap());
             let job =
                 [PruneCandidate { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];

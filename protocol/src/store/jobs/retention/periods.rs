@@ -12,7 +12,8 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 ///
 /// By default, succeeded and cancelled jobs are kept for 7 days and dead jobs for 30 days. Each
 /// period is measured from when the job finished, and must be at least 1 minute. Pass the value to
-/// `MeshBuilder::retention`. A succeeded message to a durable actor is kept for at least 10 minutes.
+/// `MeshBuilder::retention`, which changes only the periods that were set. A succeeded message to a
+/// durable actor is kept for at least 10 minutes.
 ///
 /// # Examples
 ///
@@ -126,10 +127,8 @@ pub fn given_periods(retention: Retention) -> impl Iterator<Item = (JobState, Op
         .map(move |n| periods[n])
 }
 
-/// Returns the rules that give one handler or queue these periods.
-pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> [RetentionRule; 3] {
-    retention.by_state().map(|(state, age)| {
-        let is_given = given_periods(retention).any(|it| it.0 == state);
-        RetentionRule { state, scope, name: name.into(), age, is_given }
-    })
+/// Returns a rule for each period that `retention` gives one handler or queue.
+pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> Vec<RetentionRule> {
+    let rule = |(state, age)| RetentionRule { state, scope, name: name.into(), age };
+    given_periods(retention).map(rule).collect()
 }

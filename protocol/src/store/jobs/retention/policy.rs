@@ -1,14 +1,14 @@
 //! The retention rules of a mesh, which are one versioned [`State`] in its store.
 //!
 //! Each node *declares* the periods in its settings. A rule has the longest declared period, unless
-//! an operator has set the rule's period. A rule that no running node declares keeps its last
-//! period.
+//! an operator has set the rule's period. A rule that no running node declares is removed if its
+//! jobs are then kept longer, and otherwise keeps its last period. Leaving a period out of the
+//! settings, as a rollback does, therefore never deletes a job.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -32,37 +32,6 @@ pub const DECLARATION_KEPT: Duration = Duration::from_secs(300);
 /// The retention periods in a node's settings, by selector (such as `dead:queue:NAME`). `None`
 /// keeps jobs forever.
 pub type DeclaredPeriods = BTreeMap<String, Option<Duration>>;
-
-/// The retention settings of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeRetention {
-    given: DeclaredPeriods,
-    /// The default periods for states that a handler's or queue's settings omit. They never replace
-    /// a stored rule.
-    fallbacks: DeclaredPeriods,
-}
-
-impl NodeRetention {
-    /// Combines the general periods in `given` with the `rules` for handlers and queues.
-    pub fn new(mut given: DeclaredPeriods, rules: &[RetentionRule]) -> Self {
-        let mut fallbacks = DeclaredPeriods::new();
-        for rule in rules {
-            let periods = if rule.is_given { &mut given } else { &mut fallbacks };
-            periods.insert(rule.selector(), rule.age);
-        }
-        Self { given, fallbacks }
-    }
-
-    /// Returns `true` if the settings give a period for `selector`.
-    pub fn declares(&self, selector: &str) -> bool {
-        self.given.contains_key(selector)
-    }
-
-    /// Returns `true` if the node has no period to store.
-    pub fn is_empty(&self) -> bool {
-        self.given.is_empty() && self.fallbacks.is_empty()
-    }
-}
 
 /// An error returned when a retention rule is set or removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,27 +57,6 @@ pub struct RetentionStatus {
     pub is_default: bool,
     /// The period that each node's settings give this rule, if the nodes disagree. Otherwise it is empty.
     pub disagreement: BTreeMap<NodeId, Option<u64>>,
-}
-
-/// A retention rule that is shorter than the default, and came from settings that no live node has
-/// any more. Its `Display` text explains how to remove or confirm the rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeftoverRule {
-    /// The jobs that the rule applies to.
-    pub selector: String,
-    /// How long the jobs are kept.
-    pub age: Duration,
-}
-
-impl fmt::Display for LeftoverRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (selector, seconds) = (&self.selector, self.age.as_secs());
-        write!(
-            f,
-            "`{selector}` jobs are deleted after {seconds} s; undo that with `meshwork retention \
-             remove {selector}`, or confirm it with `meshwork retention set {selector} {seconds}s`"
-        )
-    }
 }
 
 /// The periods that are in force.
@@ -200,19 +148,16 @@ impl Policy {
         }
     }
 
-    /// Replaces the declaration of a running node, and updates the rules.
+    /// Replaces the declaration of a running node, and updates the rules. Call
+    /// [`observe`](Self::observe) first.
     ///
     /// # Errors
     /// Fails if there would be too many rules. The policy must then be discarded.
     pub fn declare(
         &mut self,
         node: &NodeId,
-        settings: &NodeRetention,
+        periods: &DeclaredPeriods,
     ) -> Result<(), RetentionError> {
-        let NodeRetention { given: periods, fallbacks } = settings;
-        for (selector, &age) in fallbacks {
-            self.rules.entry(selector.clone()).or_insert(StoredRule { age, is_default: true });
-        }
         for declaration in &mut self.declarations {
             declaration.nodes.remove(node);
         }
@@ -232,6 +177,7 @@ impl Policy {
                 self.follow_declarations(selector);
             }
         }
+        self.drop_undeclared_short_rules();
         self.check_size()
     }
 
@@ -302,23 +248,28 @@ impl Policy {
         rules.into_iter().map(status).collect()
     }
 
-    /// Lists the rules that have outlived the settings that stored them: no live node declares them,
-    /// and they delete jobs sooner than the default. Call [`observe`](Self::observe) first.
-    pub fn leftovers(&self) -> Vec<LeftoverRule> {
+    /// Removes the rules from settings that no live node has, if they are shorter than the period
+    /// that replaces them. That is the built-in period of a state, and the state's period for a
+    /// handler or queue.
+    fn drop_undeclared_short_rules(&mut self) {
         let is_live = |it: &&RetentionDeclaration| it.nodes.values().any(Option::is_none);
-        let leftover = |(selector, rule): (&String, &StoredRule)| {
-            let (age, state) = (rule.age?, final_state(selector.split(':').next()?)?);
-            let (_, default) =
-                Retention::default().by_state().into_iter().find(|it| it.0 == state)?;
-            let is_declared = self
-                .declarations
-                .iter()
-                .filter(is_live)
-                .any(|it| it.periods.contains_key(selector));
-            (rule.is_default && !is_declared && default.is_none_or(|default| age < default))
-                .then(|| LeftoverRule { selector: selector.clone(), age })
+        let live = self.declarations.iter().filter(is_live);
+        let has_lapsed = |selector: &str, rule: &StoredRule, next: Option<Duration>| {
+            rule.is_default
+                && rule.age.is_some_and(|age| next.is_none_or(|next| age < next))
+                && !live.clone().any(|it| it.periods.contains_key(selector))
         };
-        self.rules.iter().filter_map(leftover).collect()
+        for (state, built_in) in Retention::default().by_state() {
+            let name = state.name();
+            if self.rules.get(name).is_some_and(|rule| has_lapsed(name, rule, built_in)) {
+                self.rules.remove(name);
+            }
+            let general = self.rules.get(name).map_or(built_in, |rule| rule.age);
+            self.rules.retain(|selector, rule| {
+                RetentionRule::parse(selector).is_none_or(|it| it.state != state)
+                    || !has_lapsed(selector, rule, general)
+            });
+        }
     }
 
     fn declared(&self, selector: &str) -> impl Iterator<Item = (&NodeId, Option<Duration>)> {

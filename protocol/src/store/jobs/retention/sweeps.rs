@@ -40,8 +40,6 @@ pub struct RetentionRule {
     pub scope: RuleScope,
     pub name: String,
     pub age: Option<Duration>,
-    /// Whether the settings give the age explicitly. If not, it is the default.
-    pub is_given: bool,
 }
 
 impl RetentionRule {
@@ -54,7 +52,7 @@ impl RetentionRule {
             "handler" => RuleScope::Handler,
             _ => return None,
         };
-        Some(Self { state, scope, name: parts.next()?.into(), age: None, is_given: true })
+        Some(Self { state, scope, name: parts.next()?.into(), age: None })
     }
 
     /// Returns the `STATE:SCOPE:NAME` of the rule.

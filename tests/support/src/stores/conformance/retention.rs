@@ -8,7 +8,6 @@ use meshwork_actors::admin::{PruneOptions, Pruned};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::jobs::retention::policy::DECLARATION_KEPT;
-use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
 use meshwork_protocol::store::nodes::reports::DEPARTED_KEPT;
 use meshwork_protocol::store::*;
 
@@ -20,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub(super) async fn retention_settings_of_a_departed_node_expire_after_a_grace_period(t: Subject) {
     let [_, b, _] = register(&t.store, ["a", "b", "c"]).await;
     let declare = async |(name, age): (&str, Option<Duration>)| {
-        let settings = NodeRetention::new([("dead".into(), age)].into(), &[]);
+        let settings = [("dead".into(), age)].into();
         t.admin().declare_retention(&node(name), &settings).await
     };
     try_join_all([("a", Some(HOUR)), ("b", None), ("c", Some(2 * HOUR))].map(&declare))

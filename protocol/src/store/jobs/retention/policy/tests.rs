@@ -11,7 +11,6 @@ const AUDIT: &str = "dead:queue:audit";
 
 fn declare(policy: &mut Policy, node: &str, periods: &[(&str, Option<Duration>)]) {
     let periods = periods.iter().map(|(selector, age)| ((*selector).into(), *age)).collect();
-    let periods = NodeRetention::new(periods, &[]);
     policy.declare(&node.parse().unwrap(), &periods).unwrap();
     let stored = Policy::decode(&policy.encode(&State::default(), 1)).unwrap();
     policy.declare(&node.parse().unwrap(), &periods).unwrap();
@@ -29,8 +28,8 @@ fn status(policy: &Policy, selector: &str) -> (Option<Duration>, usize) {
 }
 
 #[test]
-fn node_whose_settings_omit_a_retention_rule_leaves_the_stored_rule_unchanged() {
-    for (selector, age) in [("dead", None), ("dead", HOUR), (AUDIT, None), (AUDIT, HOUR)] {
+fn long_retention_period_stays_when_no_node_declares_it() {
+    for (selector, age) in [("dead", None), ("dead", YEAR), (AUDIT, None), (AUDIT, YEAR)] {
         for node in ["a", "b"] {
             let mut policy = Policy::default();
             declare(&mut policy, "a", &[(selector, age)]);
@@ -99,41 +98,46 @@ fn stored_retention_policy_is_bounded_in_size_and_rejected_if_damaged() {
 }
 
 #[test]
-fn default_queue_retention_does_not_override_a_stored_period() {
+fn queue_retention_has_rules_only_for_the_periods_that_it_names() {
     let default = Retention::new().dead;
     let mut assigned = Retention::new();
     assigned.dead = YEAR;
-    for (retention, given) in [
-        (Retention::new().succeeded(HOUR).cancelled(HOUR), None),
-        (Retention::new().dead(default), Some(default)),
-        (assigned, Some(YEAR)),
-    ] {
-        for stored in [None, Some(None), Some(HOUR)] {
+    for (retention, age) in [(Retention::new().dead(default), default), (assigned, YEAR)] {
+        let rules = rules_of(RuleScope::Queue, "audit", retention);
+        let rules: Vec<_> = rules.iter().map(|it| (it.selector(), it.age)).collect();
+        assert_eq!(rules, [(AUDIT.to_owned(), age)]);
+    }
+}
+
+#[test]
+fn short_retention_period_lapses_with_the_last_node_that_declares_it() {
+    for selector in ["succeeded", "dead", AUDIT] {
+        for successor in ["a", "b"] {
             let mut policy = Policy::default();
-            declare(&mut policy, "a", stored.map(|age| (AUDIT, age)).as_slice());
-            let rules = rules_of(RuleScope::Queue, "audit", retention);
-            let settings = NodeRetention::new(DeclaredPeriods::new(), &rules);
-            policy.declare(&"a".parse().unwrap(), &settings).unwrap();
-            assert_eq!(status(&policy, AUDIT), (given.or(stored).unwrap_or(default), 0));
+            declare(&mut policy, "a", &[(selector, HOUR)]);
+            declare(&mut policy, "c", &[]);
+            assert_eq!(status(&policy, selector), (HOUR, 0));
+            let mut confirmed = policy.clone();
+            confirmed.set(selector, HOUR).unwrap();
+            for policy in [&mut policy, &mut confirmed] {
+                observe(policy, &[successor], 0);
+                declare(policy, successor, &[]);
+            }
+            assert_eq!(policy.periods(), Periods::default(), "{selector}");
+            assert_eq!(status(&confirmed, selector), (HOUR, 0), "an operator's rule stays");
         }
     }
 }
 
 #[test]
-fn rule_is_reported_as_left_over_only_if_it_is_short_and_no_live_node_declares_it() {
-    for selector in ["succeeded", "dead", AUDIT] {
-        for (age, leftovers) in [(HOUR, 1), (YEAR, 0), (None, 0)] {
-            let mut declared = Policy::default();
-            declare(&mut declared, "a", &[(selector, age)]);
-            assert_eq!(declared.leftovers(), []);
-            for successor in ["a", "b"] {
-                let mut policy = declared.clone();
-                observe(&mut policy, &[successor], 0);
-                declare(&mut policy, successor, &[]);
-                assert_eq!(policy.leftovers().len(), leftovers, "{selector} {age:?}");
-                policy.set(selector, age).unwrap();
-                assert_eq!(policy.leftovers(), []);
-            }
-        }
+fn queue_rule_lapses_only_if_its_jobs_are_then_kept_longer() {
+    let day = Some(Duration::from_secs(86_400));
+    for (general, of_queue, stays) in
+        [(HOUR, day, true), (None, YEAR, false), (None, None, true), (YEAR, YEAR, true)]
+    {
+        let mut policy = Policy::default();
+        declare(&mut policy, "a", &[("dead", general), (AUDIT, of_queue)]);
+        declare(&mut policy, "a", &[("dead", general)]);
+        assert_eq!(policy.rules.contains_key(AUDIT), stays, "{general:?} {of_queue:?}");
     }
 }
