@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use meshwork_actors::request::chosen_ids::ChosenIds;
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::signal::SendSignal;
@@ -156,6 +157,7 @@ pub struct DurableContext<A> {
     pub(super) jobs: Vec<NewJob>,
     pub(super) signals: Vec<PostSignal>,
     pub(super) is_deleted: bool,
+    pub(super) chosen_ids: ChosenIds,
     /// The size of the jobs and signals, in the units that count towards `BATCH_UNITS_MAX`.
     units: usize,
     actor: PhantomData<fn() -> A>,
@@ -169,6 +171,7 @@ impl<A> DurableContext<A> {
             jobs,
             signals: Vec::new(),
             is_deleted: false,
+            chosen_ids: ChosenIds::default(),
             units: 0,
             actor: PhantomData,
         }
@@ -239,7 +242,8 @@ impl<A: DurableActor> DurableContext<A> {
     /// ```
     pub fn send<J: Job>(&mut self, job: impl IntoEnqueue<J>) -> Result<(), JobError> {
         let own = &self.job.0.job.spec;
-        let request = job.into_enqueue().sent_by(&own.tenant).descend_from(&own.terms);
+        let request = job.into_enqueue().with_fresh_id().descend_from(own);
+        self.chosen_ids.extend(request.request());
         let refuse =
             |problem: &str| JobError::permanent(format!("cannot send `{}`: {problem}", J::NAME));
         let job = self.job.place(request.into_untyped()).map_err(|error| refuse(&error))?;

@@ -5,14 +5,16 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::durable::turn_runner::TURN_DATA;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::durable::TurnData;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 
 use super::actor::{DurableContext, Handles};
 use super::codec::{erase, recover};
+use crate::handlers::error::JobError;
 use crate::handlers::context::{JobContext, arguments, checked_end_of};
 use crate::handlers::options::JobOptions;
 
@@ -30,8 +32,8 @@ impl<A: Handles<M>, M: Job> HandlerRunner for MessageRunner<A, M> {
         self.0.limit(job)
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.0.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.0.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
@@ -43,7 +45,15 @@ async fn handle<A: Handles<M>, M: Job>(attempt: Attempt) -> Result<AttemptEnd, A
     let (message, data) = (arguments::<M>(&attempt)?, TURN_DATA.with(RefCell::take));
     let mut actor = recover::<A>(data.state).expect("the host runs it with its actor");
     let mut cx = DurableContext::new(JobContext(attempt), data.timers, data.jobs);
-    let returned = actor.handle(message, &mut cx).await;
+    let mut returned = actor.handle(message, &mut cx).await;
+    if returned.is_ok()
+        && !cx.chosen_ids.is_empty()
+        && let Ok(node) = cx.job().placer()
+        && let Err(error) = cx.chosen_ids.check(&node.identities).await
+    {
+        let is_taken = matches!(error, EnqueueError::IdTaken(_));
+        returned = Err(if is_taken { JobError::permanent(error) } else { JobError::retry(error) });
+    }
     let end = checked_end_of::<M>(cx.job(), returned);
     let DurableContext { timers, jobs, signals, is_deleted, .. } = cx;
     TURN_DATA.with(|it| {

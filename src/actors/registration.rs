@@ -3,7 +3,6 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
 use meshwork_actors::request::enqueue::Job;
 
@@ -78,9 +77,9 @@ impl MeshBuilder {
     /// Registers the handler with which [durable actors](DurableActor) of type `A` process messages
     /// of type `M`.
     ///
-    /// A failing message blocks its actor, so it gets only 5 attempts, with a timeout of 30 s each
-    /// and a backoff from 50 ms to 1 s. If all fail, the message is dead, and the actor continues
-    /// with the next one.
+    /// A failing message blocks its actor, and is retried until it succeeds or an operator cancels it.
+    /// Each attempt may take 30 s, and the backoff doubles from 50 ms to 10 s. A permanent error or a
+    /// panic rejects only that message.
     ///
     /// # Examples
     ///
@@ -98,19 +97,15 @@ impl MeshBuilder {
     /// let node = Mesh::builder("bank-1").actor::<Account, Deposit>();
     /// ```
     pub fn actor<A: Handles<M>, M: Job>(self) -> Self {
-        let options = JobOptions::new().backoff(Duration::from_millis(50), Duration::from_secs(1));
-        self.actor_with::<A, M>(options.timeout(Duration::from_secs(30)))
+        self.actor_with::<A, M>(JobOptions::new())
     }
 
-    /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message
-    /// blocks its actor until the handler succeeds or returns a permanent error.
-    ///
-    /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the defaults of ordinary
-    /// jobs: a longer backoff, and a timeout of 15 minutes. Set both the backoff and the timeout.
+    /// Like [`actor`](Self::actor), with the defaults that `options` changes. With `max_attempts` or
+    /// `retry_for`, the actor skips a message whose retries have ended.
     pub fn actor_with<A: Handles<M>, M: Job>(mut self, options: JobOptions) -> Self {
         self.program.handlers.add_type::<M>();
         let (max_attempts, limits, needs) = (options.attempts(), options.limits(), Vec::new());
-        let runner = Arc::new(MessageRunner::<A, M>(options, PhantomData));
+        let runner = Arc::new(MessageRunner::<A, M>(options.for_messages(), PhantomData));
         let job = HandlerRegistration {
             name: M::NAME.into(),
             queue: M::QUEUE,

@@ -123,8 +123,8 @@ impl Backend for ClientBackend {
             let job = self.enqueue(batch).await?.accepted()[0].id;
             let reply = async { Ok(self.await_job(job, Some(handler)).await?) };
             match is_message {
-                true => self.connection.stalls.guard(job, is_shared, reply).await,
-                false => reply.await,
+                true => self.connection.stalls.guard_message(job, is_shared, reply).await,
+                false => self.connection.stalls.guard_job(job, reply).await,
             }
         })
     }

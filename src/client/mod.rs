@@ -103,7 +103,7 @@ impl Client {
 
     async fn over(connection: ClientConnection) -> Result<Self, StoreError> {
         let own = Arc::new(ClientBackend::new(connection).await?);
-        Ok(Self { handle: MeshHandle { backend: own.clone() }, own })
+        Ok(Self { handle: MeshHandle::new(own.clone()), own })
     }
 
     /// Closes the connection for all clones, and waits up to 2 s for the requests in progress.

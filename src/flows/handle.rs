@@ -36,6 +36,7 @@ impl MeshHandle {
     /// ```
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
         may_send()?;
+        let signal = self.parent().iter().fold(signal, |it, parent| it.or_tenant(&parent.tenant));
         self.backend.admin()?.signal(signal).await
     }
 
@@ -79,7 +80,8 @@ impl MeshHandle {
         job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
         may_send()?;
-        let job = job.into_enqueue().into_untyped()?;
+        let job = self.adopt(job).into_untyped()?;
+        self.backend.admin()?.check_id(&job).await?;
         let id = job.id;
         Ok(Ticket::of_request(id, self.backend.signal_or_start(signal, job).await?))
     }

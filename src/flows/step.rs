@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::flow::StepKind;
 use meshwork_protocol::job::RetryPolicy;
+use meshwork_protocol::job::retries::UNCOUNTED;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -76,7 +77,14 @@ impl<T> Step<T> {
         )
     }
 
-    /// Sets how many tries may fail before the handler gets the error. Must be at least 1.
+    /// Sets for how long the step is retried before the handler gets the error, in place of a count.
+    pub fn retry_for(mut self, period: Duration) -> Self {
+        (self.0.options.max_attempts, self.0.options.period) = (UNCOUNTED, period);
+        self
+    }
+
+    /// Sets how many tries may fail before the handler gets the error, in place of a time. Must be at
+    /// least 1.
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.0.options.max_attempts = attempts;
         self

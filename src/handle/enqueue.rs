@@ -124,6 +124,7 @@ impl MeshHandle {
     /// ```
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
         may_send()?;
+        let batch = self.parent().iter().fold(batch, |batch, parent| batch.descend_from(parent));
         self.backend.enqueue(batch).await
     }
 
@@ -227,7 +228,10 @@ impl MeshHandle {
     /// actor. After an error of the store or the node, call again with a clone of the same `Enqueue`,
     /// which has the same id and so is not applied twice. A bare job gets a new id in each call. The id
     /// of a message is remembered for at least ten minutes.
-    /// Returns [`CallError::Stalled`] instead of waiting for an actor that no live node can advance.
+    ///
+    /// A call does not wait out an outage. After 15 s of failures it returns [`CallError::Retrying`], and
+    /// the job goes on. A call to an actor that fails for so long, or that no live node can advance,
+    /// is withdrawn and returns [`CallError::Stalled`].
     ///
     /// # Cancel safety
     /// Dropping the future does not cancel the job.
@@ -251,7 +255,7 @@ impl MeshHandle {
     /// ```
     pub async fn call<J: Job>(&self, job: impl IntoEnqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
-        let job = job.into_enqueue();
+        let job = self.adopt(job);
         let is_shared = job.is_shared();
         let recorded = self.backend.call(job.into_untyped()?, J::NAME, is_shared).await?;
         Ok(Outcome::try_from(recorded)?.into_result()?)

@@ -12,6 +12,10 @@ pub(crate) mod withdraw;
 use std::fmt;
 use std::sync::Arc;
 
+use meshwork_actors::request::enqueue::{Enqueue, Job};
+use meshwork_actors::request::into_enqueue::IntoEnqueue;
+use meshwork_actors::runtime::work::current_job;
+use meshwork_protocol::job::JobSpec;
 use meshwork_actors::live::handle::Live;
 
 use self::backend::Backend;
@@ -46,9 +50,26 @@ use self::backend::Backend;
 #[derive(Clone)]
 pub struct MeshHandle {
     pub(crate) backend: Arc<dyn Backend>,
+    /// The job whose handler got this handle from its context. It stands in for the current job in
+    /// the tasks and threads that the handler spawns.
+    pub(crate) job: Option<Arc<JobSpec>>,
 }
 
 impl MeshHandle {
+    pub(crate) fn new(backend: Arc<dyn Backend>) -> Self {
+        Self { backend, job: None }
+    }
+
+    /// Returns the job whose tenant and priority the work sent through this handle inherits.
+    pub(crate) fn parent(&self) -> Option<Arc<JobSpec>> {
+        current_job().map(|it| it.spec.clone()).or_else(|| self.job.clone())
+    }
+
+    /// Makes `job` inherit from the [parent](Self::parent), if there is one.
+    pub(crate) fn adopt<J: Job>(&self, job: impl IntoEnqueue<J>) -> Enqueue<J> {
+        self.parent().iter().fold(job.into_enqueue(), |job, parent| job.descend_from(parent))
+    }
+
     /// Returns the untyped handle to the subscriptions.
     #[doc(hidden)]
     pub fn live(&self) -> &Live {

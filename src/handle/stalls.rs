@@ -1,6 +1,6 @@
-//! Checks the waiting calls of a node or client for [stalls](meshwork_protocol::durable::stall).
+//! Checks the waiting calls of a node or client for [stalls and failures](meshwork_protocol::durable::stall).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
 
 use actix_rt::time::sleep;
@@ -8,12 +8,11 @@ use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::stall::{
-    self, ActorStall, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY,
+    self, ActorStall, FailureStreak, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY,
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::encoding::Unreadable;
-use meshwork_protocol::sort::CollectOrdered;
-use meshwork_protocol::store::{Lookup, ReadJob, ReadWaits, StoreResult};
+use meshwork_protocol::store::{JobRow, Lookup, ReadJob, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
@@ -21,9 +20,26 @@ use super::withdraw::withdraw;
 use crate::jobs::calls::CallError;
 
 struct WatchedCall {
-    message: JobId,
+    job: JobId,
+    is_message: bool,
     stalled_since: Option<Instant>,
-    caller: oneshot::Sender<ActorStall>,
+    failures: FailureStreak,
+    caller: oneshot::Sender<CallError>,
+}
+
+impl WatchedCall {
+    fn failed(&self, next: JobId, error: &str) -> CallError {
+        match (self.is_message, error.to_owned()) {
+            (true, error) => CallError::Stalled(ActorStall::Failing { message: next, error }),
+            (false, error) => CallError::Retrying { job: self.job, error },
+        }
+    }
+}
+
+enum Arrival {
+    Call(WatchedCall),
+    /// A simulated clock has skipped the time for which the callers of this job wait for its retries.
+    Skipped(JobId),
 }
 
 /// A handle to the task that checks the calls. The task ends when the handle is dropped.
@@ -31,7 +47,7 @@ pub(crate) struct StallWatch {
     store: StoreHandle,
     /// Sends new calls to the task. The channel needs no bound of its own, because each check
     /// empties it and the number of waiting callers is limited.
-    calls: mpsc::UnboundedSender<WatchedCall>,
+    calls: mpsc::UnboundedSender<Arrival>,
 }
 
 impl StallWatch {
@@ -42,9 +58,34 @@ impl StallWatch {
         Self { store: store.clone(), calls }
     }
 
+    /// Ends the calls for `job` at the next check that finds it, or a message ahead of it, failing.
+    pub(crate) fn skip_failures(&self, job: JobId) {
+        _ = self.calls.send(Arrival::Skipped(job));
+    }
+
+    fn add(&self, job: JobId, is_message: bool) -> oneshot::Receiver<CallError> {
+        let ((caller, ended), failures) = (oneshot::channel(), FailureStreak::default());
+        let call = WatchedCall { job, is_message, stalled_since: None, failures, caller };
+        _ = self.calls.send(Arrival::Call(call));
+        ended
+    }
+
+    /// Awaits the `reply` to a job, unless the job keeps failing.
+    pub(crate) async fn guard_job<T>(
+        &self,
+        job: JobId,
+        reply: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        tokio::select! {
+            biased;
+            reply = reply => reply,
+            Ok(error) = self.add(job, false) => Err(error),
+        }
+    }
+
     /// Awaits the `reply` to a stored message, unless its actor stalls. The message is then
     /// withdrawn, unless `is_shared` says that other producers can enqueue the same one.
-    pub(crate) async fn guard<T>(
+    pub(crate) async fn guard_message<T>(
         &self,
         message: JobId,
         is_shared: bool,
@@ -52,28 +93,32 @@ impl StallWatch {
     ) -> Result<T, CallError> {
         let mut reply = pin!(reply);
         loop {
-            let (caller, stalled) = oneshot::channel();
-            _ = self.calls.send(WatchedCall { message, stalled_since: None, caller });
-            let stall = tokio::select! {
+            let error = tokio::select! {
                 biased;
                 reply = &mut reply => return reply,
-                Ok(stall) = stalled => stall,
+                Ok(error) = self.add(message, true) => error,
             };
             if is_shared || withdraw(&self.store, message).await {
-                return Err(CallError::Stalled(stall));
+                return Err(error);
             }
         }
     }
 }
 
-async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<WatchedCall>) {
+async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Arrival>) {
     let mut calls = VecDeque::new();
+    let mut skipped = Vec::new();
     loop {
-        if calls.is_empty() {
-            let Some(call) = arrivals.recv().await else { return };
-            calls.push_back(call);
+        let first = if calls.is_empty() { arrivals.recv().await } else { None };
+        if calls.is_empty() && first.is_none() {
+            return;
         }
-        calls.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+        for arrival in first.into_iter().chain(std::iter::from_fn(|| arrivals.try_recv().ok())) {
+            match arrival {
+                Arrival::Call(call) => calls.push_back(call),
+                Arrival::Skipped(job) => skipped.push(job),
+            }
+        }
         sleep(STALL_CHECK_EVERY).await;
         calls.retain(|call| !call.caller.is_closed());
         let batch: Vec<_> = calls.drain(..calls.len().min(STALL_CHECK_CALLS_MAX)).collect();
@@ -81,46 +126,64 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Watched
             continue;
         }
         // A store error is ignored, because the check is repeated.
-        let (began, messages) = (Clock.now(), batch.iter().map(|it| it.message).collect());
-        let stalls = read_stalls(&store, messages).await.unwrap_or_default();
+        let began = Clock.now();
+        let found = read_obstacles(&store, &batch).await.unwrap_or_default();
         for mut call in batch {
-            if let Some(stall) = stalls.get(&call.message)
-                && stall::is_confirmed(*call.stalled_since.get_or_insert(Clock.now()), began)
-            {
-                _ = call.caller.send(stall.clone());
-            } else {
-                calls.push_back(call);
+            match check(&mut call, &found, began, skipped.as_slice()) {
+                Some(error) => _ = call.caller.send(error),
+                None => calls.push_back(call),
             }
         }
     }
 }
 
-/// Returns the stall of each call that has one.
-async fn read_stalls(
-    store: &StoreHandle,
-    calls: Vec<JobId>,
-) -> StoreResult<BTreeMap<JobId, ActorStall>> {
-    let waits = store
-        .call(ReadWaits { jobs: calls.clone() })
-        .await?
-        .into_iter()
-        .collect_ordered::<BTreeMap<_, _>>();
-    let next =
-        |call: &JobId| stall::next_message(*call, waits.get(call).map_or(&[], Vec::as_slice));
-    let jobs = Vec::from_iter(calls.iter().filter_map(next).collect_ordered::<BTreeSet<_>>());
-    let mut stalls = BTreeMap::new();
-    for row in store.call(Lookup { jobs: jobs.clone() }).await? {
-        if row.last_error.as_deref().is_some_and(Unreadable::matches)
-            && let Some(message) = store.call(ReadJob { job: row.id }).await?
-        {
-            stalls.extend(stall::unreadable(message.summary).map(|it| (row.id, it)));
+/// Returns the error with which `call` ends, if any. `found` was read after `began`.
+fn check(call: &mut WatchedCall, found: &Obstacles, began: Instant, skipped: &[JobId]) -> Option<CallError> {
+    let next = *found.next.get(&call.job)?;
+    if let Some(stall) = found.stalls.get(&next).filter(|_| call.is_message) {
+        let since = *call.stalled_since.get_or_insert(Clock.now());
+        return stall::is_confirmed(since, began).then(|| CallError::Stalled(stall.clone()));
+    }
+    let row = found.rows.get(&next)?;
+    let error = match skipped.contains(&call.job) {
+        true => row.last_error.as_deref(),
+        false => call.failures.observe(row, began),
+    };
+    Some(call.failed(next, error?))
+}
+
+#[derive(Default)]
+struct Obstacles {
+    /// The job that has to run for each call to advance, which may be the call itself.
+    next: HashMap<JobId, JobId>,
+    /// The rows of those jobs.
+    rows: HashMap<JobId, JobRow>,
+    /// The stalls that those jobs cause.
+    stalls: HashMap<JobId, ActorStall>,
+}
+
+async fn read_obstacles(store: &StoreHandle, calls: &[WatchedCall]) -> StoreResult<Obstacles> {
+    let mut found = Obstacles::default();
+    found.next.extend(calls.iter().map(|it| (it.job, it.job)));
+    let mut messages: Vec<_> = calls.iter().filter(|it| it.is_message).map(|it| it.job).collect();
+    if !messages.is_empty() {
+        for (call, waits) in store.call(ReadWaits { jobs: messages.clone() }).await? {
+            found.next.remove(&call);
+            found.next.extend(stall::next_message(call, &waits).map(|next| (call, next)));
+        }
+        messages = messages.iter().filter_map(|call| found.next.get(call).copied()).collect();
+        for (job, waits) in store.call(ReadWaits { jobs: messages }).await? {
+            found.stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
         }
     }
-    for (job, waits) in store.call(ReadWaits { jobs }).await? {
-        stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
+    for row in store.call(Lookup { jobs: found.next.values().copied().collect() }).await? {
+        if row.last_error.as_deref().is_some_and(Unreadable::matches)
+            && !found.stalls.contains_key(&row.id)
+            && let Some(message) = store.call(ReadJob { job: row.id }).await?
+        {
+            found.stalls.extend(stall::unreadable(message.summary).map(|it| (row.id, it)));
+        }
+        found.rows.insert(row.id, row);
     }
-    Ok(calls
-        .iter()
-        .filter_map(|call| Some((*call, stalls.get(&next(call)?)?.clone())))
-        .collect_ordered())
+    Ok(found)
 }

@@ -6,7 +6,7 @@ use meshwork_actors::admin::Admin;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::JobId;
 
-/// Deletes a message unless it runs or has run, and returns `true` if it is gone.
+/// Deletes a message unless it runs or has finished, and returns `true` if it is gone.
 pub(crate) async fn withdraw(store: &StoreHandle, job: JobId) -> bool {
     let store = store.clone();
     let task = async move { Admin::new(&store, None).withdraw(job).await == Ok(true) };

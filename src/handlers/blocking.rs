@@ -12,7 +12,7 @@ use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::work::WORK;
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 use tokio::sync::oneshot;
 
 use super::context::{DataType, JobContext, arguments, checked_end_of};
@@ -115,8 +115,8 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
         None
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.options.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.options.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
@@ -152,6 +152,6 @@ mod tests {
         let (begins, begun) = oneshot::channel();
         begins.send(()).unwrap();
         let end = run_in_thread(begun, false, None, ready(Err("unlucky".into()))).await;
-        assert_eq!(end, AttemptEnd::Panicked("unlucky".into()));
+        assert_eq!(end, AttemptEnd::panicked("unlucky".into()));
     }
 }

@@ -43,7 +43,7 @@ impl JobContext {
     /// }
     /// ```
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
-        let batch = batch.descend_from(&self.0.job.spec.terms);
+        let batch = batch.descend_from(&self.0.job.spec);
         let enqueuer = self.enqueuer()?;
         self.check_successors(batch.requests())?;
         #[cfg(feature = "postgres-no-provider")]
@@ -86,7 +86,7 @@ impl JobContext {
             1 => self.id(),
             run => self.id().child(&format!("\nrun {run}")),
         };
-        job.into_enqueue().into_child(parent.child(name.as_ref()), self.tenant())
+        job.into_enqueue().with_derived_id(parent.child(name.as_ref())).descend_from(&self.0.job.spec)
     }
 
     /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.

@@ -17,7 +17,7 @@ use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::dispatch::executor::ChunkPosition;
-use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, HandlerRetries};
 use meshwork_protocol::sort::OrderBy;
 use tokio::sync::{mpsc, oneshot};
 
@@ -203,7 +203,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         let returned = actix_rt::time::timeout(limit, call).await;
         match returned
             .map_err(|_| AttemptEnd::TimedOut { limit, after: None })?
-            .map_err(AttemptEnd::Panicked)?
+            .map_err(AttemptEnd::panicked)?
         {
             Ok(ends) if ends.len() != count => Err(AttemptEnd::Permanent(format!(
                 "the handler returned {} results for {count} jobs; return one for each job, in their order",
@@ -240,8 +240,8 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> HandlerRunner for ChunkRun
         None
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.options.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.options.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {

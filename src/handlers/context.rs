@@ -152,7 +152,10 @@ impl JobContext {
         self.0.job.attempt
     }
 
-    /// Returns the maximum number of attempts for this job, which is at least 1.
+    /// Returns the job's limit of attempts. The attempt with this number is the last.
+    ///
+    /// A job that is retried for a time has the limit [`UNCOUNTED`](crate::jobs::UNCOUNTED) until that
+    /// time is over.
     pub fn max_attempts(&self) -> u32 {
         self.0.job.spec.max_attempts
     }
@@ -286,7 +289,7 @@ impl JobContext {
         job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         let job = job.into_enqueue();
-        let job = job.descend_from(&self.0.job.spec.terms);
+        let job = job.descend_from(&self.0.job.spec);
         let enqueuer = self.enqueuer()?;
         self.check_successors(job.request())?;
         #[cfg(feature = "postgres-no-provider")]

@@ -12,7 +12,7 @@ use meshwork_actors::request::enqueue::{
 use meshwork_actors::store::messages::StoreRecipient;
 use meshwork_protocol::durable::Reply;
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::store::{ReadPrerequisites, StoreError};
+use meshwork_protocol::store::{ReadIdentities, ReadPrerequisites, StoreError};
 use tokio::sync::oneshot;
 
 /// The handles needed to enqueue jobs on a node. Handlers get it from their attempt's extensions.
@@ -22,6 +22,7 @@ pub(crate) struct Enqueuer {
     pub(crate) host: Recipient<CallActor>,
     /// Reads the outcomes of a job's prerequisites from the store.
     pub(crate) prerequisites: StoreRecipient<ReadPrerequisites>,
+    pub(crate) identities: StoreRecipient<ReadIdentities>,
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
     /// The node's handlers, with the defaults of their jobs.
@@ -81,9 +82,11 @@ impl Enqueuer {
         client: &impl tokio_postgres::GenericClient,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
-        let (affinity, spec) = self.place(job.into_untyped()?);
+        let request = job.into_untyped()?;
+        let is_chosen = request.has_chosen_id();
+        let (affinity, spec) = self.place(request);
         // If another job holds the unique key, this returns that job's id.
-        let id = meshwork_actors::store::postgres::insert(client, &self.schema, &affinity, &spec)
+        let id = meshwork_actors::store::postgres::insert(client, &self.schema, &affinity, &spec, is_chosen)
             .await?;
         Ok(Ticket::of_request(spec.id, id))
     }

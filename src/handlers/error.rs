@@ -191,8 +191,8 @@ impl JobError {
             AttemptEnd::Continued => Self::snooze(Duration::ZERO, CONTINUING),
             AttemptEnd::Permanent(error)
             | AttemptEnd::Halted(error)
-            | AttemptEnd::BadArguments(error)
-            | AttemptEnd::Panicked(error) => Self::permanent(error.as_str()),
+            | AttemptEnd::BadArguments(error) => Self::permanent(error.as_str()),
+            AttemptEnd::Panicked { message, .. } => Self::retry(message.as_str()),
             AttemptEnd::TimedOut { limit, .. } => {
                 Self::retry(format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}"))
             }

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::runner::{Attempt, Extensions, HandlerRunner};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 use tokio::sync::watch;
 
 use super::not_started::not_started;
@@ -53,8 +53,8 @@ impl HandlerRunner for Awaiting {
         None
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.runner.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.runner.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 
 use super::context::JobContext;
 use super::error::JobError;
@@ -108,8 +108,8 @@ impl HandlerRunner for Wrapped {
         self.0.timeout(job)
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.0.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.0.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_actors::request::enqueue::MAX_ATTEMPTS_DEFAULT;
+use meshwork_protocol::job::retries::{RETRY_PERIOD_DEFAULT, UNCOUNTED};
 use meshwork_protocol::dispatch::executor::ChunkRule;
 use meshwork_protocol::fair::{Limits, Rate};
-use meshwork_protocol::job::{JobSpec, RetryPolicy};
+use meshwork_protocol::job::{JobSpec, HandlerRetries, RetryPolicy};
 
 /// The retry, timeout, concurrency and rate settings for one job type.
 ///
@@ -35,14 +35,29 @@ use meshwork_protocol::job::{JobSpec, RetryPolicy};
 #[derive(Clone, Debug)]
 pub struct JobOptions {
     max_attempts: u32,
-    timeout: Option<Duration>,
-    retry: RetryPolicy,
+    /// The options that the user has set.
+    named: AttemptOptions,
+    /// The values of the other options, which depend on the kind of handler.
+    defaults: AttemptDefaults,
     backoff_by: Option<BackoffBy>,
     limits: Limits,
     /// The handler enforces all timeouts itself, so the node enforces none.
     pub(crate) is_self_timed: bool,
     pub(crate) version: u32,
     pub(crate) chunk: ChunkRule,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct AttemptOptions {
+    timeout: Option<Option<Duration>>,
+    policy: Option<RetryPolicy>,
+    period: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct AttemptDefaults {
+    timeout: Duration,
+    retries: HandlerRetries,
 }
 
 /// A function that computes the backoff from the number of the failed attempt.
@@ -58,15 +73,15 @@ impl fmt::Debug for BackoffBy {
 /// The default of [`JobOptions::timeout`].
 pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
-/// The longest period of [`JobOptions::retry_for`], which keeps the number of attempts small.
-const RETRY_PERIOD_MAX: Duration = Duration::from_hours(365 * 24);
-
 impl Default for JobOptions {
     fn default() -> Self {
         Self {
-            max_attempts: MAX_ATTEMPTS_DEFAULT,
-            timeout: Some(TIMEOUT_DEFAULT),
-            retry: RetryPolicy::default(),
+            max_attempts: UNCOUNTED,
+            named: AttemptOptions::default(),
+            defaults: AttemptDefaults {
+                timeout: TIMEOUT_DEFAULT,
+                retries: HandlerRetries { policy: RetryPolicy::default(), period: Some(RETRY_PERIOD_DEFAULT) },
+            },
             backoff_by: None,
             limits: Limits::default(),
             is_self_timed: false,
@@ -79,13 +94,15 @@ impl Default for JobOptions {
 impl JobOptions {
     /// Returns the default options.
     ///
-    /// A job gets 5 attempts of at most 15 minutes each. The backoff starts at 1 s and doubles up to one
+    /// A failing job is retried for three days, and each attempt may take 15 minutes. The backoff starts at 1 s and doubles up to one
     /// hour. There is no concurrency limit and no rate limit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets how many attempts a job gets before it fails permanently. Must be at least 1. Defaults to 5.
+    /// Limits the retries by a count, in place of [a time](Self::retry_for). Must be at least 1.
+    ///
+    /// With one attempt, only a manual retry by its id repeats a failed or interrupted job.
     ///
     /// The limit is copied into each job when it is enqueued. A node that registers the handler uses
     /// its own setting. Jobs from any other node, a `Client`, SQL or the command line get the setting
@@ -97,30 +114,22 @@ impl JobOptions {
         self
     }
 
-    /// Keeps retrying a failing job for at least `period`, up to a year. The default retries end after
-    /// about 15 s, which is shorter than most outages.
+    /// Retries a failing job for `period`, in place of [a count](Self::max_attempts). Defaults to three
+    /// days.
     ///
-    /// This sets a [`backoff`](Self::backoff) that doubles from 1 s to one hour, and enough
-    /// [`max_attempts`](Self::max_attempts) to last for `period`: 108 for three days. Because of jitter, the
-    /// retries go on somewhat longer. Setting either option afterwards changes the period.
+    /// The period begins with the first failure, and begins again after a snooze. The first attempt
+    /// after it is the last. In a flow, each step has its own period.
     ///
     /// # Examples
     ///
     /// ```
     /// # use std::time::Duration;
-    /// let options = meshwork::JobOptions::new().retry_for(Duration::from_hours(72));
+    /// let options = meshwork::JobOptions::new().retry_for(Duration::from_hours(6));
     /// ```
     #[must_use]
-    pub fn retry_for(self, period: Duration) -> Self {
-        let RetryPolicy { backoff, backoff_max } = RetryPolicy::default();
-        let (mut attempts, mut delay, mut left) = (1, backoff, period.min(RETRY_PERIOD_MAX));
-        while !left.is_zero() {
-            // Jitter shortens a delay by up to a quarter.
-            left = left.saturating_sub(delay * 3 / 4);
-            delay = backoff_max.min(delay * 2);
-            attempts += 1;
-        }
-        self.backoff(backoff, backoff_max).max_attempts(attempts)
+    pub fn retry_for(mut self, period: Duration) -> Self {
+        (self.max_attempts, self.named.period) = (UNCOUNTED, Some(period));
+        self
     }
 
     /// Sets the version of the handler. Defaults to 0. Raise it when you make a change that must
@@ -152,17 +161,17 @@ impl JobOptions {
     /// Sets the time limit for one attempt. Defaults to 15 minutes.
     ///
     /// An attempt that exceeds the limit counts as failed. An async handler is aborted at its next
-    /// `.await`. A blocking handler cannot be aborted, and keeps its thread until it returns.
+    /// `.await`. A blocking handler cannot be aborted, and keeps its thread and its job until it returns.
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.timeout = Some(limit);
+        self.named.timeout = Some(Some(limit));
         self
     }
 
     /// Removes the time limit, so that an attempt can run indefinitely.
     #[must_use]
     pub fn no_timeout(mut self) -> Self {
-        self.timeout = None;
+        self.named.timeout = Some(None);
         self
     }
 
@@ -173,7 +182,7 @@ impl JobOptions {
     /// retried together.
     #[must_use]
     pub fn backoff(mut self, first: Duration, max: Duration) -> Self {
-        self.retry = RetryPolicy { backoff: first, backoff_max: max };
+        self.named.policy = Some(RetryPolicy { backoff: first, backoff_max: max });
         self.backoff_by = None;
         self
     }
@@ -235,11 +244,22 @@ impl JobOptions {
 
     /// Returns the timeout that the node enforces on an attempt of `job`.
     pub(crate) fn limit(&self, job: &JobSpec) -> Option<Duration> {
-        job.overrides.timeout.or(self.timeout).filter(|_| !self.is_self_timed)
+        let of_handler = self.named.timeout.unwrap_or(Some(self.defaults.timeout));
+        job.overrides.timeout.or(of_handler).filter(|_| !self.is_self_timed)
     }
 
-    pub(crate) fn retry_policy(&self) -> RetryPolicy {
-        self.retry
+    pub(crate) fn retries(&self) -> HandlerRetries {
+        let HandlerRetries { policy, period } = self.defaults.retries;
+        HandlerRetries { policy: self.named.policy.unwrap_or(policy), period: self.named.period.or(period) }
+    }
+
+    /// Gives the options that were not set the defaults for an actor's messages. A failing message
+    /// blocks its actor, so it is retried soon, and never skipped.
+    pub(crate) fn for_messages(mut self) -> Self {
+        let policy = RetryPolicy { backoff: Duration::from_millis(50), backoff_max: Duration::from_secs(10) };
+        let retries = HandlerRetries { policy, period: None };
+        self.defaults = AttemptDefaults { timeout: Duration::from_secs(30), retries };
+        self
     }
 
     /// Returns the backoff after attempt number `attempt`, if a [`backoff_by`](Self::backoff_by)

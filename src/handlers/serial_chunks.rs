@@ -18,7 +18,7 @@ use meshwork_protocol::dispatch::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, HandlerRetries};
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk, may_follow,
@@ -73,10 +73,10 @@ pub(crate) fn lead(
     let (failed, exclusive_keys) = Default::default();
     let chunks = Arc::new(SerialChunks { handlers, hooks, sharing, failed, exclusive_keys });
     for (name, rule) in rules {
-        let policy = chunks.handlers[name].retry_policy();
+        let retries = chunks.handlers[name].retries();
         all.insert(
             name.clone(),
-            Arc::new(SerialChunkRunner { chunks: chunks.clone(), rule: *rule, policy }),
+            Arc::new(SerialChunkRunner { chunks: chunks.clone(), rule: *rule, retries }),
         );
     }
     Arc::new(all)
@@ -85,7 +85,7 @@ pub(crate) fn lead(
 struct SerialChunkRunner {
     chunks: Arc<SerialChunks>,
     rule: ChunkRule,
-    policy: RetryPolicy,
+    retries: HandlerRetries,
 }
 
 impl HandlerRunner for SerialChunkRunner {
@@ -107,8 +107,8 @@ impl HandlerRunner for SerialChunkRunner {
         None
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.policy
+    fn retries(&self) -> HandlerRetries {
+        self.retries
     }
 
     fn chunk_rule(&self) -> Option<ChunkRule> {
@@ -172,7 +172,7 @@ impl SerialChunks {
         let size = concurrency.map_or(rule.max_jobs, |it| rule.max_jobs.min(it as usize));
         // A job that has failed runs alone. Otherwise each of its retries would also rerun the jobs
         // behind it.
-        let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
+        let max = if has_failed || own.runs_once() { 0 } else { size.saturating_sub(1) };
         let (_, next) = store
             .read_chunk
             .call_for(

@@ -3,6 +3,7 @@
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::enqueue::{EnqueueError, UntypedEnqueue};
 use meshwork_protocol::durable::stall::ActorStall;
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::limits::rules::LimitTarget;
 
 use crate::jobs::outcome::JobFailed;
@@ -33,8 +34,18 @@ pub enum CallError {
          the message stays queued if it has an explicit id or a unique key, and is withdrawn otherwise"
     )]
     Deadlock(LimitTarget),
+    /// The job has kept failing for 15 s. It is still being retried, so do not enqueue it again:
+    /// await its outcome through [`Ticket::of`](crate::Ticket::of), or cancel it.
+    #[error("the job {job} keeps failing, and is still being retried: {error}")]
+    Retrying {
+        /// The id of the job.
+        job: JobId,
+        /// The error of its last attempt.
+        error: String,
+    },
     /// No live node can read the actor's state, or handle a message that is ahead of the call. The
-    /// call fails after about three seconds.
+    /// call then fails after about three seconds. It fails after 15 s if its message, or one that
+    /// is ahead of it, keeps failing.
     ///
     /// As after a [`Deadlock`](Self::Deadlock), the message is withdrawn and safe to send again,
     /// unless it has an explicit id or a unique key. Such a message runs once the cause is fixed.

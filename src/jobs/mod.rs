@@ -44,10 +44,12 @@ pub use meshwork_actors::request::into_enqueue::IntoEnqueue;
 pub use meshwork_protocol::id::{HandlerName, NameError, QueueName};
 pub use meshwork_protocol::job::metadata::{Metadata, MetadataError};
 pub use meshwork_protocol::job::progress::Progress;
+pub use meshwork_protocol::job::retries::UNCOUNTED;
 pub use meshwork_protocol::job::trace::TraceContext;
 pub use meshwork_protocol::job::{Due, Overrides, Prerequisite, Recorded};
 pub use meshwork_protocol::options::EnqueueOptions;
 pub use meshwork_protocol::store::jobs::debounce::DebounceError;
+pub use meshwork_protocol::store::jobs::identity::IdTaken;
 
 pub use self::follow::JobUpdate;
 #[doc(no_inline)]

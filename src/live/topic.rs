@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use meshwork_actors::live::feed::FeedItem;
 use meshwork_protocol::id::Tenant;
@@ -36,38 +37,41 @@ use crate::node::Mesh;
 /// ```
 #[doc(alias = "pubsub", alias = "broadcast")]
 pub struct Topic<T> {
-    subject: Subject,
+    name: Arc<str>,
+    tenant: Option<Tenant>,
     message: PhantomData<fn(T) -> T>,
 }
 
 impl<T> Topic<T> {
-    /// Names a topic of the default tenant. The name must have 1 to 256 bytes, which is checked on use.
+    /// Names a topic. The name must have 1 to 256 bytes, which is checked on use.
+    ///
+    /// In a handler, the topic belongs to the tenant of that handler's job, and elsewhere to the default
+    /// tenant. That is decided on each use, so all tenants can share one `Topic` value.
     pub fn new(name: impl AsRef<str>) -> Self {
-        Self {
-            subject: Subject::Topic(Tenant::default_tenant(), name.as_ref().into()),
-            message: PhantomData,
-        }
+        Self { name: name.as_ref().into(), tenant: None, message: PhantomData }
     }
 
     /// Sets the tenant. Topics of different tenants are separate, even if they have the same name.
     #[must_use]
-    pub fn tenant(mut self, tenant: Tenant) -> Self {
-        if let Subject::Topic(owner, _) = &mut self.subject {
-            *owner = tenant;
-        }
-        self
+    pub fn tenant(self, tenant: Tenant) -> Self {
+        Self { tenant: Some(tenant), ..self }
+    }
+
+    fn subject(&self, handle: &MeshHandle) -> Subject {
+        let tenant = self.tenant.clone().or_else(|| Some(handle.parent()?.tenant.clone()));
+        Subject::Topic(tenant.unwrap_or_else(Tenant::default_tenant), (*self.name).into())
     }
 }
 
 impl<T> Clone for Topic<T> {
     fn clone(&self) -> Self {
-        Self { subject: self.subject.clone(), message: PhantomData }
+        Self { name: self.name.clone(), tenant: self.tenant.clone(), message: PhantomData }
     }
 }
 
 impl<T> fmt::Debug for Topic<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.subject, f)
+        f.debug_struct("Topic").field("name", &self.name).field("tenant", &self.tenant).finish()
     }
 }
 
@@ -113,7 +117,7 @@ impl MeshHandle {
         message: &T,
     ) -> Result<(), LiveError> {
         let message = encode(message)?;
-        self.backend.publish(&topic.subject, message).await
+        self.backend.publish(&topic.subject(self), message).await
     }
 
     /// Subscribes to a [`Topic`]. Each message published after this returns is delivered, also while nodes
@@ -131,7 +135,7 @@ impl MeshHandle {
         T: DeserializeOwned + Clone + Send + Sync + 'static,
     {
         self.backend.check_route().await?;
-        Subscription::begin::<Messages>(self.live().subscribe(topic.subject.clone())?).await
+        Subscription::begin::<Messages>(self.live().subscribe(topic.subject(self))?).await
     }
 }
 
@@ -145,6 +149,6 @@ impl Mesh {
         topic: &Topic<T>,
         message: &T,
     ) -> Result<(), LiveError> {
-        self.live().try_publish(&topic.subject, encode(message)?)
+        self.live().try_publish(&topic.subject(self), encode(message)?)
     }
 }

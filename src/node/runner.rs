@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::flow::{Fault, FlowStop};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 
 use crate::flows::context::FLOW;
 #[cfg(feature = "postgres-no-provider")]
@@ -163,8 +163,8 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> HandlerRunner for TypedRunne
         self.options.limit(job).filter(|_| !self.is_flow)
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.options.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.options.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {

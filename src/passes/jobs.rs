@@ -27,7 +27,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
 use meshwork_protocol::job::trace::TraceContext;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
 use serde::{Deserialize, Serialize};
@@ -283,16 +283,15 @@ impl HandlerRunner for WorkerRunner {
                 }
             };
             let mut end = client.call_with_progress(&pass, report).await;
-            let at_most_once = attempt.job.spec.terms.at_most_once;
-            let mut reruns = 0;
-            while !at_most_once
+            let (spec, mut reruns) = (&attempt.job.spec, 0);
+            while !spec.runs_once()
                 && reruns < PASS_EXTRA_STARTS
                 && matches!(&end, Ok(end) if end.outcome == PassOutcome::Interrupted)
             {
                 reruns += 1;
                 end = client.call_alone(&pass, report).await;
             }
-            let uncharged = |error: &str| not_started(at_most_once, error.to_owned());
+            let uncharged = |error: &str| not_started(spec.terms.at_most_once, error.to_owned());
             match end.map(|end| end.outcome) {
                 Ok(PassOutcome::NoWorker) if is_registered(&client, closure) => uncharged(
                     "every worker for this job is stuck in a pass that exceeded its deadline",
@@ -318,8 +317,8 @@ impl HandlerRunner for WorkerRunner {
         None
     }
 
-    fn retry_policy(&self) -> RetryPolicy {
-        self.options.retry_policy()
+    fn retries(&self) -> HandlerRetries {
+        self.options.retries()
     }
 
     fn backoff(&self, attempt: u32) -> Option<Duration> {
@@ -335,7 +334,7 @@ fn ended(outcome: PassOutcome<'_>, limit: Option<Duration>) -> AttemptEnd {
                 "failed to decode the worker's reply {AS_JOB_RESULT}{error}"
             )),
         },
-        PassOutcome::Panicked(text) => AttemptEnd::Panicked(text.into_owned()),
+        PassOutcome::Panicked(text) => AttemptEnd::panicked(text.into_owned()),
         PassOutcome::TooLong(bytes) => AttemptEnd::Permanent(format!(
             "the job's result is {bytes} bytes, which exceeds the pass directory's payload limit (Geometry::payload_bytes)"
         )),

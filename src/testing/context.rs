@@ -178,6 +178,7 @@ impl ContextBuilder {
             token: FencingToken(self.attempt.into()),
             attempt: self.attempt,
             due_for: Duration::ZERO,
+            failing_for: Duration::ZERO,
             started_in: None,
             is_suspect: false,
             permit: Default::default(),

@@ -10,6 +10,7 @@ use meshwork_actors::jobs::attempt::run_attempt;
 use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
+use meshwork_protocol::durable::stall::CALL_FAILURES_MAX;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
@@ -177,8 +178,10 @@ impl TestDriver {
         ends.extend(own);
     }
 
-    /// Runs a called job or message, and advances a simulated clock past any backoffs that delay it.
+    /// Runs a called job or message, and advances a simulated clock past its backoffs for as long
+    /// as a caller waits for them.
     async fn answer(&self, called: JobId, callers: &ExcludedHandlers, ends: &mut Dispositions) {
+        let mut waited = Duration::ZERO;
         while let Some(record) = self.ask(ReadJob { job: called }).await {
             let JobSummary { handler, state, due_in, .. } = record.summary;
             let backoff = if self.is_message(&handler) {
@@ -197,6 +200,11 @@ impl TestDriver {
                 due_in.filter(|it| state == JobState::Failed && it.as_millis() > 0)
             };
             let Some((backoff, clock)) = backoff.zip(self.clock.as_ref()) else { break };
+            waited = waited.saturating_add(backoff);
+            if waited > CALL_FAILURES_MAX {
+                self.mesh.stalls().skip_failures(called);
+                break;
+            }
             clock.advance(backoff);
         }
         self.mesh.hint_outcome(called).await;
@@ -244,11 +252,13 @@ impl TestDriver {
         Box::pin(actors::run(host, (host_store, &runner), job, max)).await
     }
 
-    async fn run(&self, job: ClaimedJob) -> Dispositions {
+    async fn run(&self, mut job: ClaimedJob) -> Dispositions {
         let (NodeRunners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
         if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
             return Dispositions::new();
         }
+        let retries = handlers[&job.spec.handler].retries();
+        job.end_retries_after(retries.period);
         let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
         let end = run_attempt(handlers.clone(), attempt, Duration::ZERO).await;
         let mut ends = Dispositions::new();
@@ -257,7 +267,7 @@ impl TestDriver {
                 followers.iter().map(|(_, result, _)| Disposition::Succeeded(result.clone())),
             );
         }
-        let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
+        let disposition = job.disposition(retries.policy, end);
         self.ask(Finish::new(vec![FinishedAttempt { claim, disposition: disposition.clone() }]))
             .await;
         ends.push(disposition);

@@ -97,11 +97,11 @@ pub struct Enqueued<J> {
 pub struct Drained {
     /// The number of attempts that succeeded.
     pub succeeded: usize,
-    /// The error messages of failed attempts whose jobs will be retried.
+    /// The error messages of failed attempts whose jobs will be retried, including panics.
     pub retried: Vec<String>,
     /// The reasons given by attempts that [snoozed](crate::JobError::snooze) their jobs.
     pub snoozed: Vec<String>,
-    /// The error messages of attempts whose jobs failed permanently, including panics.
+    /// The error messages of attempts whose jobs failed permanently.
     pub dead: Vec<String>,
     /// The error messages of attempts whose flows have [halted](crate::flows::FlowContext::compensate).
     pub halted: Vec<String>,
@@ -287,7 +287,7 @@ impl TestMesh {
     /// Runs due jobs, as [`drain`](Self::drain) does, until `future` completes. Returns its output.
     ///
     /// Use this for code that awaits [`Mesh::call`](crate::MeshHandle::call) or [`Mesh::outcome`](crate::MeshHandle::outcome), such as a request handler. The
-    /// clock advances over the backoff of a called job or message, but not over delays and sleeps. An
+    /// clock advances over up to 15 s of backoffs of a called job or message, but not over delays and sleeps. An
     /// attempt that has begun is finished before this returns. Jobs that `future` did not await may or may
     /// not have run.
     ///

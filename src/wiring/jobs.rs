@@ -120,6 +120,7 @@ impl Recipients {
             deque: deque_owner::Recipients {
                 store: deque_owner::StoreRecipients {
                     insert: w.given("DequeOwner", STORE, &store.insert),
+                    identities: w.given("DequeOwner", STORE, &store.identities),
                     save_step: w.given("DequeOwner", STORE, &store.save_step),
                     claim: w.given("DequeOwner", STORE, &store.claim_and_report),
                     finish_and_claim: w.given("DequeOwner", STORE, &store.finish_and_claim),

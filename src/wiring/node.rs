@@ -274,6 +274,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         deque: deque.clone(),
         host: unstarted.durable.host.addr().recipient(),
         prerequisites: store.prerequisites.clone(),
+        identities: store.identities.clone(),
         identity: shared.identity.clone(),
         ring: shared.ring.clone(),
         registered: parts.setup.registered.clone(),

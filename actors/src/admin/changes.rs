@@ -18,12 +18,14 @@ use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
     BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
-    JobQuery, JobStatus, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,
+    JobQuery, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,
     StoreResult,
 };
 use meshwork_protocol::wire::hint::Hint;
 
 use super::Admin;
+use crate::request::chosen_ids::ChosenIds;
+use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 use crate::jobs::detached::origin;
 use crate::jobs::messages::CancelJobs;
 
@@ -70,7 +72,12 @@ impl Admin<'_> {
         Ok(changed)
     }
 
-    /// Deletes a job unless it runs or has run, and returns `true` if it is gone.
+    /// Checks that no different job has the id that was chosen for `request`.
+    pub async fn check_id(self, request: &UntypedEnqueue) -> Result<(), EnqueueError> {
+        ChosenIds::of([request]).check(&self.store.identities).await
+    }
+
+    /// Deletes a job unless it runs or has finished, and returns `true` if it is gone.
     pub async fn withdraw(self, job: JobId) -> StoreResult<bool> {
         self.store.call(CancelUnstarted { jobs: vec![job] }).await?;
         let row = self.lookup(vec![job]).await?.pop();
@@ -156,7 +163,7 @@ impl Admin<'_> {
     /// `change` applies one batch, as [`apply`](Self::apply) does. The action has a cutoff: the
     /// time of the first call, or of the count that produced `cursor`. Jobs accepted after the
     /// cutoff are skipped. A query for finished jobs also skips jobs that finished after the
-    /// cutoff.
+    /// cutoff. A retry skips the jobs that have used their only attempt.
     pub async fn apply_to_query(
         self,
         action: BulkAction,
@@ -170,10 +177,11 @@ impl Admin<'_> {
         while let Some(scan) = walk.scan(BULK_STEP_MAX) {
             let step = Instant::now();
             let Scanned { hits, next } = self.scan(&walk, scan).await?;
-            let jobs: Vec<JobId> = hits.into_iter().map(|(_, hit)| hit.summary.id).collect();
-            if !jobs.is_empty() {
-                progress.add(jobs.len(), change(jobs).await?.len());
-            }
+            let is_spared = |job: &JobSummary| action == BulkAction::Retry && job.has_used_only_attempt();
+            let found = hits.iter().map(|(_, hit)| &hit.summary);
+            let jobs: Vec<JobId> = found.filter(|job| !is_spared(job)).map(|job| job.id).collect();
+            let changed = if jobs.is_empty() { 0 } else { change(jobs).await?.len() };
+            progress.add(hits.len(), changed);
             if next.is_some() {
                 sleep(pause_after(step.elapsed())).await;
             }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, JobStatus, StoreResult};
 
@@ -55,7 +56,7 @@ impl Admin<'_> {
         done: &mut Retried,
         change: impl AsyncFn(Vec<JobId>) -> StoreResult<Vec<JobId>>,
     ) -> StoreResult<()> {
-        for mut jobs in self.batches(jobs).await? {
+        for mut jobs in self.batches(jobs, &mut done.left).await? {
             let queued = change(jobs.clone()).await?;
             done.queued.extend(&queued);
             let queued: HashSet<JobId> = queued.into_iter().collect();
@@ -87,8 +88,8 @@ impl Admin<'_> {
     }
 
     /// Returns the jobs to requeue, in batches. A prerequisite is never in a later batch than its
-    /// dependants.
-    pub async fn batches(self, jobs: RetrySelection) -> StoreResult<Vec<Vec<JobId>>> {
+    /// dependants. Adds the jobs that only a retry by id repeats to `left`.
+    pub async fn batches(self, jobs: RetrySelection, left: &mut Vec<(JobId, Option<Skipped>)>) -> StoreResult<Vec<Vec<JobId>>> {
         let with_roots = |batches: Vec<Vec<JobId>>, with_dependants| {
             (if with_dependants { batches.concat() } else { Vec::new() }, batches)
         };
@@ -97,14 +98,14 @@ impl Admin<'_> {
                 with_roots(vec![jobs], with_dependants)
             }
             RetrySelection::Dead { query, with_dependants } => {
-                with_roots(self.failed(query, JobStatus::Dead).await?, with_dependants)
+                with_roots(self.failed(query, JobStatus::Dead, left).await?, with_dependants)
             }
             RetrySelection::Halted(mut query) => {
                 query.halted = true;
-                return self.failed(query, JobStatus::Retrying).await;
+                return self.failed(query, JobStatus::Retrying, left).await;
             }
             RetrySelection::Dependants(query) => {
-                return self.failed(query, JobStatus::Cancelled).await;
+                return self.failed(query, JobStatus::Cancelled, left).await;
             }
             RetrySelection::DependantsOf(job) => (vec![job], Vec::new()),
         };
@@ -122,11 +123,20 @@ impl Admin<'_> {
 
     /// Lists the jobs with `status`, oldest page first. Cancelled jobs are listed only if a failed
     /// prerequisite caused the cancellation.
-    async fn failed(self, mut query: JobQuery, status: JobStatus) -> StoreResult<Vec<Vec<JobId>>> {
+    async fn failed(self, mut query: JobQuery, status: JobStatus, left: &mut Vec<(JobId, Option<Skipped>)>) -> StoreResult<Vec<Vec<JobId>>> {
         query.statuses = vec![status];
         let (mut pages, mut batches) = (self.pages(query), Vec::new());
         while let Some(page) = pages.next(LIST_MAX).await? {
-            let mut jobs: Vec<JobId> = page.into_iter().map(|job| job.summary.id).collect();
+            let mut jobs = Vec::new();
+            for job in page.into_iter().map(|job| job.summary) {
+                if status == JobStatus::Dead && job.has_used_only_attempt() {
+                    let (refusal, state) = (RetryRefusal::RunsOnce, job.state);
+                    let (reason, refusal) = (refusal.to_string(), Some(refusal));
+                    left.push((job.id, Some(Skipped { state, is_halted: false, refusal, reason })));
+                } else {
+                    jobs.push(job.id);
+                }
+            }
             if status == JobStatus::Cancelled {
                 let mut rows = self.lookup(jobs).await?;
                 rows.retain(|row| row.recorded == Some(Recorded::DependencyFailed));

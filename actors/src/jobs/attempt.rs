@@ -200,20 +200,20 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
         Box::pin(output.finish()).await;
     }
     let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
-    if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } = &mut end
+    if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } | AttemptEnd::Panicked { after, .. } = &mut end
         && after.is_none()
         && job.spec.overrides.retry.is_none()
     {
         *after = custom_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
     }
     if let Some(flow) = steps.get() {
-        flow.journal.meet_deadline(&mut end, &job, runner.retry_policy(), extensions.now_ms());
+        flow.journal.meet_deadline(&mut end, &job, runner.retries().policy, extensions.now_ms());
     }
     match end {
         AttemptEnd::Retry { .. }
         | AttemptEnd::TimedOut { .. }
         | AttemptEnd::Permanent(_)
-        | AttemptEnd::Panicked(_)
+        | AttemptEnd::Panicked { .. }
             if has_renewed =>
         {
             AttemptEnd::Renewed(end.into())
@@ -265,5 +265,5 @@ pub async fn timed(
             Err(_) => return AttemptEnd::TimedOut { limit, after: None },
         },
     };
-    end.unwrap_or_else(AttemptEnd::Panicked)
+    end.unwrap_or_else(AttemptEnd::panicked)
 }

@@ -6,7 +6,8 @@ use meshwork_protocol::store::StoreError;
 use crate::jobs::deque_owner::DequeOwner;
 use crate::jobs::messages::CheckJob;
 use crate::request::batch::{Batch, BatchOfHandler, Tickets};
-use crate::request::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
+use crate::request::chosen_ids::ChosenIds;
+use crate::request::enqueue::{Accepted, UntypedEnqueue, Enqueue, EnqueueError, Job, OfHandler, Ticket};
 use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
 use crate::runtime::task::SpawnedResponse;
@@ -21,6 +22,14 @@ impl DequeOwner {
         ctx: &mut FairContext<Self>,
     ) -> EnqueueResponse<Tickets> {
         let accepted = match batch.into_jobs() {
+            Ok(requests) if requests.len() > 1 && requests.iter().any(UntypedEnqueue::has_chosen_id) => {
+                let (store, me) = (self.identities(), ctx.address());
+                Box::pin(async move {
+                    ChosenIds::of(&requests).check(&store).await?;
+                    let accepted = me.send(CheckedBatch { requests, of_handler }).await;
+                    accepted.unwrap_or(Err(EnqueueError::Stopping))
+                })
+            }
             Ok(requests) => self.enqueue(requests, of_handler, ctx),
             Err(error) => return SpawnedResponse::new(async { Err(error) }),
         };
@@ -73,6 +82,22 @@ impl Handler<BatchOfHandler> for DequeOwner {
 
     fn handle(&mut self, batch: BatchOfHandler, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch.0, true, ctx)
+    }
+}
+
+/// A batch whose chosen ids belong to no different jobs.
+#[derive(Message)]
+#[rtype(result = "Result<Vec<Accepted>, EnqueueError>")]
+struct CheckedBatch {
+    requests: Vec<UntypedEnqueue>,
+    of_handler: bool,
+}
+
+impl Handler<CheckedBatch> for DequeOwner {
+    type Result = EnqueueResponse<Vec<Accepted>>;
+
+    fn handle(&mut self, batch: CheckedBatch, ctx: &mut Self::Context) -> Self::Result {
+        SpawnedResponse::new(self.enqueue(batch.requests, batch.of_handler, ctx))
     }
 }
 

@@ -53,7 +53,7 @@ use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::fair_queue::joint_tenant;
-use meshwork_protocol::store::{
+use meshwork_protocol::store::{ReadIdentities, 
     Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
 };
 use tokio::sync::{oneshot, watch};
@@ -68,6 +68,7 @@ use crate::jobs::records;
 use crate::membership::hints::Hints;
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{LinksChanged, MembershipChanged, Nudged, Surveyed};
+use crate::request::chosen_ids::ChosenIds;
 use crate::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
@@ -77,7 +78,7 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
-use crate::store::messages::Call;
+use crate::store::messages::{Call, StoreRecipient};
 use crate::store::notices::Notices;
 
 /// The minimum interval between two reports of failed inserts to the lease keeper.
@@ -218,6 +219,8 @@ impl DequeOwner {
         self.refresh();
         let (now, now_ms, jobs) = (self.driver.now(), unix_ms(), requests.len());
         let Setup { identity, registered, .. } = &self.setup;
+        let chosen = Some(ChosenIds::of(&requests)).filter(|it| !it.is_empty());
+        let chosen = chosen.map(|it| (it, self.identities()));
         let spans = records::enqueuing(&identity.node, &mut requests);
         let specs = requests
             .into_iter()
@@ -252,8 +255,15 @@ impl DequeOwner {
             let _spans = spans;
             let accepted = accepted.await.unwrap_or_else(|_| stopped());
             metrics.record_store_waits(tenants.iter().map(|tenant| (tenant, now)));
+            if let (Some((chosen, store)), Ok(accepted)) = (chosen, &accepted) {
+                chosen.check_inserted(&store, accepted).await?;
+            }
             accepted
         })
+    }
+
+    pub(super) fn identities(&self) -> StoreRecipient<ReadIdentities> {
+        self.recipients.store.identities.clone()
     }
 
     fn members(&self) -> Input {

@@ -6,6 +6,7 @@ use meshwork_protocol::store::{Insert, LeaseRow, NewJob};
 
 use crate::request::batch::{Batch, Tickets};
 use crate::request::checks::{checked_job, checked_requests};
+use crate::request::chosen_ids::ChosenIds;
 use crate::request::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
@@ -64,6 +65,10 @@ impl Placer {
         batch: Batch,
     ) -> Result<Tickets, EnqueueError> {
         let requests = checked_requests(batch)?;
+        let chosen = ChosenIds::of(&requests);
+        if requests.len() > 1 {
+            chosen.check(&store.identities).await?;
+        }
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
         let jobs = requests.into_iter().map(|it| self.place(it)).collect::<Result<Vec<_>, _>>()?;
         let insert = Insert { owner: self.owner(), jobs };
@@ -71,8 +76,8 @@ impl Placer {
             true => Vec::new(),
             false => store.insert.call_for(insert.tenant(), insert).await?,
         };
-        Ok(Tickets::new(
-            ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect(),
-        ))
+        let accepted: Vec<_> = ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect();
+        chosen.check_inserted(&store.identities, &accepted).await?;
+        Ok(Tickets::new(accepted))
     }
 }

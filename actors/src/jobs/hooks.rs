@@ -59,7 +59,7 @@ impl<'a> AttemptResult<'a> {
                 AttemptEnd::Snoozed { reason, .. } | AttemptEnd::NotStarted { error: reason, .. },
             ) => Self::Snoozed(reason),
             Some(AttemptEnd::Continued) => Self::Snoozed(CONTINUING),
-            Some(AttemptEnd::Panicked(text)) => Self::Panicked(text),
+            Some(AttemptEnd::Panicked { message: text, .. }) => Self::Panicked(text),
             Some(AttemptEnd::TimedOut { .. }) => Self::TimedOut,
             Some(AttemptEnd::Cancelled) => Self::Cancelled,
             Some(AttemptEnd::Renewed(end)) => Self::of(Some(end)),

@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use indexmap::IndexMap;
 use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::id::{HandlerName, NodeId};
-use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, HandlerRetries};
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;
@@ -84,8 +84,8 @@ pub trait HandlerRunner: Send + Sync {
     /// Returns the time after which an attempt of `job` is dropped. Returns `None` if there is no
     /// timeout, or if the runner enforces it.
     fn timeout(&self, job: &JobSpec) -> Option<Duration>;
-    /// Returns the policy for retrying failed attempts.
-    fn retry_policy(&self) -> RetryPolicy;
+    /// Returns how failed attempts are retried.
+    fn retries(&self) -> HandlerRetries;
     /// Returns a custom backoff for the failed attempt number `attempt`. Returns `None` if the
     /// retry policy's backoff applies.
     fn backoff(&self, _attempt: u32) -> Option<Duration> {

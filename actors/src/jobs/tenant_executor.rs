@@ -141,7 +141,7 @@ impl TenantExecutor {
     /// Creates an executor with all slots free.
     pub fn new(setup: Setup, recipients: Recipients) -> Self {
         let handlers = setup.handlers.iter();
-        let policies = handlers.map(|(name, runner)| (name.clone(), runner.retry_policy()));
+        let policies = handlers.map(|(name, runner)| (name.clone(), runner.retries()));
         let (slots, shards) = (setup.slots, recipients.shards.len());
         let config = ExecutorConfig { slots, shards, policies: policies.collect() };
         let begins = recipients.shards.iter().map(|_| Vec::new());

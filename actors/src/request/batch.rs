@@ -130,7 +130,7 @@ impl Batch {
     /// enqueues the batch.
     #[doc(hidden)]
     #[must_use]
-    pub fn descend_from(mut self, parent: &meshwork_protocol::job::Terms) -> Self {
+    pub fn descend_from(mut self, parent: &meshwork_protocol::job::JobSpec) -> Self {
         let inherited = self.jobs.iter_mut().flatten().try_for_each(|job| job.descend_from(parent));
         Self { jobs: inherited.and(self.jobs) }
     }

@@ -12,18 +12,20 @@ use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::metadata::Metadata;
+use meshwork_protocol::job::retries::UNCOUNTED;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Debounce, Due, JobSpec, Overrides, Prerequisite, RetryPolicy, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
 use meshwork_protocol::store::jobs::defaults::Inherits;
-pub use meshwork_protocol::store::jobs::defaults::MAX_ATTEMPTS_DEFAULT;
 use meshwork_protocol::store::limits::rules::{excerpt, is_limit_key};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use crate::request::enqueue_error::EnqueueError;
+use super::inheritance::{GivenId, GivenValues};
 use crate::runtime::traces;
+use crate::runtime::work::current_job;
 
 /// A type of job: its arguments, the name of its handler, and the handler's output.
 ///
@@ -39,12 +41,12 @@ use crate::runtime::traces;
 /// |---|---|
 /// | The arguments exceed 1 MiB. | The job is rejected with [`EnqueueError::ArgumentsTooLarge`]. |
 /// | JSON would change the arguments, as it turns `Some(None)` into `None`. | The job is rejected with [`EnqueueError::NotJson`]. |
-/// | The handler returns an error. | The job is retried. By default it has 5 attempts, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
+/// | The handler returns an error or panics. | The job is retried, by default for three days, with a backoff that starts at 1 s and doubles up to one hour. The first 4 KiB of the error are stored. |
 /// | An attempt times out (after 15 minutes by default). | The handler is dropped at its next `.await`, and the job is retried. |
-/// | The handler panics, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
+/// | The error is permanent, or the result exceeds 1 MiB. | The job is dead until it is retried manually. The node keeps running. |
 /// | The arguments cannot be deserialized, or have a field that the type would drop. | The job is left to other nodes for a time, in case they run another release. It is then dead. |
 /// | The node crashes. | The job is retried after the node's lease expires (15 s by default). It is dead after 3 crashes (`crash_budget`) during which it was the only running job. |
-/// | The node shuts down before the handler returns. | The job runs again, and the interrupted attempt does not count. |
+/// | The node shuts down before the handler returns. | The job runs again, and the interrupted attempt does not count. A job with only one attempt ends as interrupted. |
 ///
 /// # Examples
 ///
@@ -134,8 +136,6 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// ```
 pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
-    has_explicit_id: bool,
-    has_explicit_tenant: bool,
     job: PhantomData<fn() -> J>,
 }
 
@@ -190,24 +190,21 @@ pub struct UntypedEnqueue {
     pub debounce_max: Option<Duration>,
     /// See [`Enqueue::metadata`].
     pub metadata: Option<Metadata>,
+    pub(super) given: GivenValues,
 }
 
 impl<J: Job> Enqueue<J> {
     /// Creates a request for a job with the given arguments and a new id.
     ///
-    /// The job belongs to the default tenant, has priority 0, is due immediately, and uses its
-    /// handler's retry options.
+    /// The job is due immediately, and uses its handler's retry options. Inside a handler, it has the
+    /// tenant and the priority of that handler's job. Elsewhere it belongs to the default tenant, and
+    /// has priority 0.
     pub fn new(job: &J) -> Self {
         let request = UntypedEnqueue::new(J::NAME, job).and_then(|request| {
             let checked = check_options(job, &request.arguments);
             checked.map(|()| request).map_err(|error| EnqueueError::NotJson(error.to_string()))
         });
-        let new = Self {
-            request,
-            has_explicit_id: false,
-            has_explicit_tenant: false,
-            job: PhantomData,
-        };
+        let new = Self { request, job: PhantomData };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
     }
 
@@ -230,7 +227,8 @@ impl<J: Job> Enqueue<J> {
     /// `default`.
     #[must_use]
     pub fn tenant(self, tenant: impl AsRef<str>) -> Self {
-        Self { has_explicit_tenant: true, ..self }.change(|request| {
+        self.change(|request| {
+            request.given.tenant = None;
             request.tenant = Tenant::new(tenant)
                 .map_err(|error| EnqueueError::BadName { what: "tenant", error })?;
             Ok(())
@@ -254,7 +252,7 @@ impl<J: Job> Enqueue<J> {
     /// Sets the job's priority. Jobs with a higher priority start first. Defaults to 0.
     #[must_use]
     pub fn priority(self, priority: i16) -> Self {
-        self.set(|request| request.priority = priority)
+        self.set(|request| (request.priority, request.given.priority) = (priority, None))
     }
 
     /// Schedules the job to start no earlier than the wall-clock time `time`.
@@ -505,34 +503,31 @@ impl<J: Job> Enqueue<J> {
     }
 
     /// Sets the job's id, replacing the generated one.
+    ///
+    /// Enqueueing the same job again with this id stores nothing. If a job with another tenant,
+    /// handler or arguments has the id, enqueueing fails with [`EnqueueError::IdTaken`].
     #[must_use]
     pub fn id(self, id: JobId) -> Self {
-        Self { has_explicit_id: true, ..self }.set(|request| request.id = id)
+        self.set(|request| (request.id, request.given.id) = (id, GivenId::None))
     }
 
-    /// Gives the job a new id and sets its tenant. An id or tenant that was set explicitly is kept.
+    /// Gives the job a new id, unless it has an explicit one.
     #[doc(hidden)]
     #[must_use]
-    pub fn sent_by(self, tenant: &Tenant) -> Self {
-        let job = if self.has_explicit_id { self } else { self.id(JobId::new()) };
-        if job.has_explicit_tenant {
-            job
-        } else {
-            job.set(|request| request.tenant = tenant.clone())
-        }
-    }
-
-    /// Sets the job's id. Also moves the job to `tenant` if it belongs to the default tenant.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
-        Self { has_explicit_id: true, has_explicit_tenant: true, ..self }.change(|request| {
-            request.id = id;
-            if request.tenant == Tenant::default_tenant() {
-                request.tenant = tenant.clone();
+    pub fn with_fresh_id(self) -> Self {
+        self.set(|request| {
+            if request.given.id == GivenId::Generated(request.id) {
+                request.id = JobId::new();
+                request.given.id = GivenId::Generated(request.id);
             }
-            Ok(())
         })
+    }
+
+    /// Sets an id that was derived from a name. A repeat is a duplicate, whatever its arguments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_derived_id(self, id: JobId) -> Self {
+        self.set(|request| (request.id, request.given.id) = (id, GivenId::Derived(id)))
     }
 
     /// Adds a named string to the job's [`Metadata`], such as a request id or a locale.
@@ -549,11 +544,11 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Makes the job inherit the trace context and metadata of `parent`, the job whose handler
-    /// enqueues it.
+    /// Makes the job inherit the tenant, priority, trace context and metadata of `parent`, the job
+    /// whose handler enqueues it.
     #[doc(hidden)]
     #[must_use]
-    pub fn descend_from(self, parent: &Terms) -> Self {
+    pub fn descend_from(self, parent: &JobSpec) -> Self {
         self.change(|request| request.descend_from(parent))
     }
 
@@ -567,7 +562,7 @@ impl<J: Job> Enqueue<J> {
     /// enqueue the same job.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
-        self.has_explicit_id || self.request().is_some_and(|it| it.unique.is_some())
+        self.request().is_some_and(|it| it.given.id != GivenId::Generated(it.id) || it.unique.is_some())
     }
 
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
@@ -631,7 +626,7 @@ fn truncate_to_millis(duration: Duration) -> Duration {
 
 impl<J: Job> Clone for Enqueue<J> {
     fn clone(&self) -> Self {
-        Self { request: self.request.clone(), ..*self }
+        Self { request: self.request.clone(), job: PhantomData }
     }
 }
 
@@ -668,13 +663,16 @@ impl UntypedEnqueue {
         if arguments.len() > ARGUMENT_BYTES_MAX {
             return Err(EnqueueError::ArgumentsTooLarge(arguments.len()));
         }
+        let (id, parent) = (JobId::new(), current_job());
+        let (tenant, priority) = parent.map_or_else(|| (Tenant::default_tenant(), 0), |it| (it.spec.tenant.clone(), it.spec.priority));
         Ok(Self {
-            id: JobId::new(),
+            given: GivenValues { id: GivenId::Generated(id), tenant: Some(tenant.clone()), priority: Some(priority) },
+            id,
             handler,
             arguments: Arc::from(arguments),
             key: None,
-            tenant: Tenant::default_tenant(),
-            priority: 0,
+            tenant,
+            priority,
             due: Due::AtOnce,
             max_attempts: None,
             overrides: Overrides::default(),
@@ -731,7 +729,7 @@ impl UntypedEnqueue {
             due,
             pinned: self.pinned,
             overrides: self.overrides,
-            max_attempts: terms.attempts(attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
+            max_attempts: terms.attempts(attempts.unwrap_or(UNCOUNTED)),
             origin: origin.clone(),
             enqueued_ms: now_ms,
             terms,
@@ -779,17 +777,6 @@ impl UntypedEnqueue {
             _ => return Ok(debounce),
         };
         Err(DebounceError::Conflict { option, reason }.into())
-    }
-
-    pub(super) fn descend_from(&mut self, parent: &Terms) -> Result<(), EnqueueError> {
-        self.trace = self.trace.take().or_else(|| parent.trace.clone());
-        self.metadata = match (&parent.metadata, self.metadata.take()) {
-            (Some(inherited), Some(own)) => {
-                Some(Metadata::new(inherited.iter().chain(own.iter()))?)
-            }
-            (inherited, own) => own.or_else(|| inherited.clone()),
-        };
-        Ok(())
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::store::jobs::identity::IdTaken;
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
 use meshwork_protocol::dispatch::placement::{EnqueueRefusal, PREREQUISITES_MAX};
@@ -54,6 +55,9 @@ pub enum EnqueueError {
          key; use FlowContext::continue_with to begin a new run under that key"
     )]
     OwnUniqueKey,
+    /// The id that the caller chose belongs to a job with another tenant, handler or arguments.
+    #[error(transparent)]
+    IdTaken(#[from] IdTaken),
     /// The limit key is empty, longer than 256 bytes, or has a control character.
     #[error("the limit key {0:?} is not valid; use {LIMIT_KEY_RULE}")]
     BadLimitKey(String),

@@ -16,6 +16,7 @@ use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};
+use super::inheritance::GivenValues;
 
 /// The reason why a text is not a valid job.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,11 +126,17 @@ impl JobJson {
         refuse_nul("traceparent", it.traceparent.as_deref())?;
         refuse_nul("tracestate", it.tracestate.as_deref())?;
         let tracestate = it.tracestate.unwrap_or_default();
+        let given = GivenValues {
+            id: new.given.id,
+            tenant: new.given.tenant.clone().filter(|_| it.tenant.is_none()),
+            priority: new.given.priority.filter(|_| it.priority.is_none()),
+        };
         let request = UntypedEnqueue {
+            given,
             id: it.id.unwrap_or(new.id),
             key: key("key", it.key.as_deref())?,
             tenant: it.tenant.unwrap_or(new.tenant),
-            priority: it.priority.unwrap_or_default(),
+            priority: it.priority.unwrap_or(new.priority),
             due: it.delay.map(enqueue::after).or(it.at.map(enqueue::at)).unwrap_or_default(),
             max_attempts: it.max_attempts,
             overrides: Overrides { retry, timeout: it.timeout },

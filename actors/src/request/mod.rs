@@ -5,8 +5,10 @@
 
 pub mod batch;
 pub(crate) mod checks;
+pub mod chosen_ids;
 pub mod enqueue;
 mod enqueue_error;
+mod inheritance;
 pub mod into_enqueue;
 pub mod json;
 pub mod signal;

@@ -12,6 +12,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::runtime::work::current_job;
 use super::checks::checked_job;
 use super::enqueue::{EnqueueError, Job};
 
@@ -111,9 +112,11 @@ impl SendSignal {
 
     /// Creates a request for the unfinished job of type `J` that has this unique key.
     ///
-    /// The job is looked up in the tenant `default`, unless you call [`tenant`](Self::tenant).
+    /// Inside a handler, the job is looked up in the tenant of that handler's job, and elsewhere in the
+    /// tenant `default`, unless you call [`tenant`](Self::tenant).
     pub fn to_unique<J: Job>(key: impl AsRef<str>, signal: &impl Signal) -> Self {
-        let (tenant, unique) = (Tenant::default_tenant(), key.as_ref().into());
+        let tenant = current_job().map_or_else(Tenant::default_tenant, |it| it.spec.tenant.clone());
+        let unique = key.as_ref().into();
         let handler = HandlerName::new(J::NAME).map_err(bad_name("handler name"));
         let to = handler.map(|handler| Receiver::Holder { handler, tenant, unique });
         Self::typed(to, signal)

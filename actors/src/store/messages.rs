@@ -39,6 +39,7 @@ use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
@@ -378,6 +379,7 @@ store_handle! {
     check_retry: CheckRetry,
     dependants: CancelledDependants,
     bursts: ReadBursts,
+    identities: ReadIdentities,
     prune: Prune,
     shrink: Shrink,
     read_schedules: ReadSchedules,

@@ -63,7 +63,7 @@ use super::credit::CreditLine;
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::fair::{BlockedKinds, Contention};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
-use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
+use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, HandlerRetries};
 use crate::machine::{Machine, take_batch};
 use crate::routing::peers::Peers;
 use crate::sort::{CollectOrdered, IntoSorted};
@@ -84,7 +84,7 @@ pub struct ExecutorConfig {
     /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
     /// The retry policy of each handler that can run on this node.
-    pub policies: IndexMap<HandlerName, RetryPolicy>,
+    pub policies: IndexMap<HandlerName, HandlerRetries>,
 }
 
 #[derive(Debug)]
@@ -368,8 +368,9 @@ impl Executor {
         chunk: Option<Serial>,
         is_bearer: bool,
     ) -> Serial {
-        let Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited } =
+        let Assignment { mut job, generation, waited, stolen, is_urgent, has_credit, is_limited } =
             assignment;
+        job.end_retries_after(self.config.policies.get(&job.spec.handler).and_then(|it| it.period));
         self.credits.take_again(usize::from(is_bearer && !has_credit));
         let serial = Serial(self.next_serial);
         self.next_serial += 1;
@@ -708,7 +709,7 @@ impl Executor {
             ),
             Some(end) => {
                 let of_handler = self.config.policies.get(&spec.handler).copied();
-                held.job.disposition(of_handler.unwrap_or_default(), end)
+                held.job.disposition(of_handler.unwrap_or_default().policy, end)
             }
             // The store ignores this if another node already owns the job.
             None => spec

@@ -45,7 +45,7 @@ use crate::fair::{NodeGates, Overload, Sharing};
 use crate::id::{HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::handlers::HandlerSet;
 use crate::job::queue::HandlerQueue;
-use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
+use crate::job::{Claim, ClaimedJob, JobSpec, HandlerRetries};
 use crate::machine::Machine;
 use crate::sort::CollectOrdered;
 use crate::store::actors::state::StateKey;
@@ -83,7 +83,7 @@ pub struct HostConfig {
     /// The handlers of messages, each with the name of its actors' type.
     pub types: BTreeMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
-    pub policies: IndexMap<HandlerName, RetryPolicy>,
+    pub policies: IndexMap<HandlerName, HandlerRetries>,
     /// The limits that apply to this node alone.
     pub sharing: Sharing,
     /// The settings for polling the store.

@@ -1,4 +1,5 @@
-//! Decides when a caller stops waiting for an actor that no live node can advance.
+//! Decides when a caller stops waiting: for an actor that no live node can advance, or for a job or
+//! message that keeps failing.
 //!
 //! If no live node serves the call's own handler and queue, the call keeps waiting like any job, so
 //! that callers ride out a restart of all nodes.
@@ -9,7 +10,8 @@ use std::time::Duration;
 use super::bounds::UNREADABLE_STATE_DELAY;
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::encoding::Unreadable;
-use crate::store::JobSummary;
+use crate::job::JobState;
+use crate::store::{JobRow, JobSummary};
 use crate::store::inspect::waits::WaitReason;
 use crate::time::Instant;
 
@@ -20,7 +22,11 @@ pub const STALL_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// checks add little load to an overloaded mesh.
 pub const STALL_CHECK_CALLS_MAX: usize = 256;
 
-/// The reason why no live node can handle the next message of an actor.
+/// How long a call waits for a job or message that keeps failing. It covers a few retries, and ends
+/// before the timeouts of most HTTP clients.
+pub const CALL_FAILURES_MAX: Duration = Duration::from_secs(15);
+
+/// The reason why an actor does not advance past its next message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ActorStall {
@@ -43,6 +49,13 @@ pub enum ActorStall {
         /// The queue of that message.
         queue: QueueName,
     },
+    /// The call's own message, or a message that is ahead of it, has kept failing for 15 s.
+    Failing {
+        /// The message that fails.
+        message: JobId,
+        /// The error of its last attempt.
+        error: String,
+    },
 }
 
 impl fmt::Display for ActorStall {
@@ -51,6 +64,10 @@ impl fmt::Display for ActorStall {
             Self::UnreadableState { error } => {
                 write!(f, "deploy code that can read its state, or replace the state; {error}")
             }
+            Self::Failing { message, error } => write!(
+                f,
+                "its next message keeps failing; fix the cause, or cancel the job {message}; {error}"
+            ),
             Self::UnservedHandler { message, handler } => write!(
                 f,
                 "no live node has the handler `{handler}` of its next message; register it with \
@@ -90,6 +107,22 @@ pub fn unreadable(message: JobSummary) -> Option<ActorStall> {
     let is_postponed = message.due_in > Some(Duration::ZERO);
     let error = message.error.filter(|it| is_postponed && Unreadable::matches(it))?;
     Some(ActorStall::UnreadableState { error })
+}
+
+/// Tracks for how long the job that a call waits for has been failing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FailureStreak(Option<(JobId, Instant)>);
+
+impl FailureStreak {
+    /// Notes the job's current `row`, and returns its error if the call has to end.
+    pub fn observe<'a>(&mut self, row: &'a JobRow, now: Instant) -> Option<&'a str> {
+        let known = self.0.take().filter(|it| it.0 == row.id);
+        let error = row.last_error.as_deref()?;
+        // A running job keeps the error of its previous attempt, which may be long past.
+        let is_waiting = row.state == JobState::Failed;
+        self.0 = known.or(is_waiting.then_some((row.id, now)));
+        (is_waiting && now >= self.0?.1 + CALL_FAILURES_MAX).then_some(error)
+    }
 }
 
 /// Returns `true` if a stall that was first seen at `since` has lasted long enough to fail the

@@ -31,6 +31,10 @@ pub(super) struct RetryState {
     pub(super) run: u32,
     /// The number of tries that have failed.
     pub(super) failures: u32,
+    /// The wall-clock time of the first failure since the last snooze, in milliseconds since the Unix
+    /// epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) since_ms: Option<u64>,
     pub(super) error: String,
 }
 

@@ -136,8 +136,9 @@ fn final_failure_is_replayed_and_reopened_only_if_no_step_followed_it() {
     it.end_try(
         claim,
         "card",
-        RetryRule { max_attempts: 3, policy: Default::default() },
+        RetryRule { max_attempts: 3, period: Duration::MAX, policy: Default::default() },
         declined(),
+        0,
     );
     let stored = vec![notes(it).unwrap()];
     let json = r#"["declared",{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null}}}]"#;
@@ -239,13 +240,14 @@ fn results_and_backoffs_need_no_notes() {
     assert_eq!(notes(it), None);
 
     let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
-    let rule = RetryRule { max_attempts: 3, policy: Default::default() };
+    let rule = RetryRule { max_attempts: 3, period: Duration::MAX, policy: Default::default() };
     let [first, second] = [(); 2].map(|()| {
         match it.end_try(
             claim,
             "ship",
             rule,
             StepFailure { kind: FailureKind::Retry, ..declined() },
+            0,
         ) {
             AfterTry::BackOff(request, _) => request,
             AfterTry::Fail(failure) => panic!("{failure:?}"),
@@ -280,9 +282,9 @@ fn step_backoff_resets_the_deadline_for_finding_a_node_that_can_decode_the_flow(
     let it = &mut journal(vec![deadline.clone()]);
     begin(it, "ship").unwrap();
     let claim = Claim { job: JobId::from_bytes([0; 16]), token: FencingToken(1) };
-    let rule = RetryRule { max_attempts: 3, policy: Default::default() };
+    let rule = RetryRule { max_attempts: 3, period: Duration::MAX, policy: Default::default() };
     let failure = StepFailure { kind: FailureKind::Retry, ..declined() };
-    let AfterTry::BackOff(request, _) = it.end_try(claim, "ship", rule, failure) else {
+    let AfterTry::BackOff(request, _) = it.end_try(claim, "ship", rule, failure, 0) else {
         panic!("the step has attempts left");
     };
     assert_eq!(request.forgets, [deadline.name]);

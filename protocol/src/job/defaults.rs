@@ -1,23 +1,21 @@
 //! The options that a job inherits from its handler unless the job sets them itself. The store
 //! [applies them](crate::store::jobs::defaults).
 
+use super::retries::UNCOUNTED;
 use crate::id::QueueName;
-
-/// The maximum number of attempts if neither the job nor its handler's options set one.
-pub const MAX_ATTEMPTS_DEFAULT: u32 = 5;
 
 /// The queue and the maximum number of attempts that a handler was registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandlerDefaults {
     /// The queue, with `None` for the default queue.
     pub queue: Option<QueueName>,
-    /// The maximum number of attempts, at least 1.
+    /// The maximum number of attempts, at least 1, or [`UNCOUNTED`].
     pub max_attempts: u32,
 }
 
 impl Default for HandlerDefaults {
     fn default() -> Self {
-        Self { queue: None, max_attempts: MAX_ATTEMPTS_DEFAULT }
+        Self { queue: None, max_attempts: UNCOUNTED }
     }
 }
 

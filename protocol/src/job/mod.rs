@@ -9,6 +9,7 @@ pub mod metadata;
 pub mod obstacle;
 pub mod progress;
 pub mod queue;
+pub mod retries;
 mod state;
 pub mod trace;
 
@@ -21,12 +22,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::defaults::Inherits;
-use crate::job::encoding::phrases::{ARGUMENTS_UNDECODABLE, HANDLER_TIMED_OUT_AFTER};
 use crate::job::encoding::{FatalMistake, Halted, StepBackoff, TimerOrigin};
 use crate::job::metadata::Metadata;
+pub use crate::job::retries::{HandlerRetries, RetryPolicy};
 pub use crate::job::state::JobState;
 use crate::job::trace::TraceContext;
-use crate::time::backoff::{backoff, with_jitter};
 
 /// The maximum length of a stored error message, in bytes. Longer messages are truncated at a
 /// character boundary.
@@ -65,7 +65,8 @@ pub struct JobSpec {
     pub priority: i16,
     /// The earliest time at which the job may run.
     pub due: Due,
-    /// The maximum number of attempts, including the first. At least 1.
+    /// The maximum number of attempts, including the first. At least 1. It is
+    /// [`UNCOUNTED`](retries::UNCOUNTED) if the job is retried for a time instead.
     pub max_attempts: u32,
     /// Whether the job is excluded from work stealing.
     pub pinned: bool,
@@ -115,12 +116,17 @@ impl JobSpec {
         self.overrides.is_empty() && self.terms == Terms::default()
     }
 
+    /// Returns `true` if only an operator may repeat a failed or interrupted run of the job.
+    pub fn runs_once(&self) -> bool {
+        self.terms.at_most_once || self.max_attempts == 1
+    }
+
     /// Decides what happens to the job if its node's lease expires while the handler is running.
     ///
-    /// Normally the job is requeued after `delay`, and the attempt does not count. An at-most-once
-    /// job ends as interrupted. `error` is recorded in both cases.
+    /// Normally the job is requeued after `delay`, and the attempt does not count. A job that
+    /// [runs once](Self::runs_once) ends as interrupted. `error` is recorded in both cases.
     pub fn cut_off(&self, error: String, delay: Duration) -> Disposition {
-        if self.terms.at_most_once {
+        if self.runs_once() {
             Disposition::Interrupted(error)
         } else {
             Disposition::GivenUp { delay, error }
@@ -298,6 +304,10 @@ pub struct ClaimedJob {
     /// serialized, so it is zero for a job received from another node.
     #[serde(skip)]
     pub due_for: Duration,
+    /// The time from the job's first failed attempt to this claim. A snooze or a manual retry resets
+    /// it. Not serialized, so a node that steals a failing job reads the job from the store.
+    #[serde(skip)]
+    pub failing_for: Duration,
     /// The generation under which this node started the job, if the start is already persisted. The
     /// handler may run only under that generation. Not serialized, because a started job is never
     /// offered to a thief.
@@ -340,10 +350,20 @@ impl ClaimedJob {
             token: FencingToken(0),
             attempt: 1,
             due_for: Duration::ZERO,
+            failing_for: Duration::ZERO,
             started_in: None,
             is_suspect: false,
             has_steps: false,
             permit: Permit::None,
+        }
+    }
+
+    /// Makes this attempt the job's last if the job has no count of attempts, and has been failing for
+    /// its handler's retry `period`. The handler can thus know that no retry follows.
+    pub fn end_retries_after(&mut self, period: Option<Duration>) {
+        let max_attempts = retries::limit(self.spec.max_attempts, period, self.attempt, self.failing_for);
+        if max_attempts != self.spec.max_attempts {
+            Arc::make_mut(&mut self.spec).max_attempts = max_attempts;
         }
     }
 
@@ -352,8 +372,10 @@ impl ClaimedJob {
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
-            Disposition::GivenUp { delay, error } if delay != Halted::DELAY => {
-                self.spec.cut_off(error, delay)
+            Disposition::GivenUp { delay, error }
+                if delay != Halted::DELAY && self.spec.terms.at_most_once =>
+            {
+                Disposition::Interrupted(error)
             }
             Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once => {
                 Disposition::Interrupted(reason)
@@ -393,9 +415,10 @@ impl ClaimedJob {
 
     /// Returns `true` if the job must be rerun alone. `shared` is the result of the batch handler's
     /// call for the job's whole chunk. Another job in the chunk may be at fault, so that result
-    /// must not fail this job permanently.
+    /// must not fail this job permanently, unless the job runs only once.
     pub fn needs_own_call(&self, shared: &AttemptEnd) -> bool {
         match shared {
+            _ if self.spec.runs_once() => false,
             AttemptEnd::Retry { .. } => self.attempt >= self.spec.max_attempts,
             AttemptEnd::Snoozed { .. } | AttemptEnd::NotStarted { .. } => false,
             _ => true,
@@ -404,7 +427,7 @@ impl ClaimedJob {
 
     /// Returns `true` if the job can be sent in a steal offer without losing unserialized fields.
     pub fn travels(&self) -> bool {
-        !self.is_suspect && !self.has_steps && self.permit == Permit::None && self.spec.travels()
+        !self.is_suspect && !self.has_steps && self.failing_for.is_zero() && self.permit == Permit::None && self.spec.travels()
     }
 }
 
@@ -454,7 +477,12 @@ pub enum AttemptEnd {
     /// The arguments could not be decoded into the handler's argument type.
     BadArguments(String),
     /// The handler panicked.
-    Panicked(String),
+    Panicked {
+        /// The panic's message.
+        message: String,
+        /// The delay before the next attempt. `None` uses the backoff of the retry policy.
+        after: Option<Duration>,
+    },
     /// The handler exceeded its timeout and was dropped.
     TimedOut {
         /// The timeout that was exceeded.
@@ -481,6 +509,23 @@ pub enum AttemptEnd {
         /// The other jobs of the chunk, each with its result and its run time.
         followers: Vec<(Arc<ClaimedJob>, Arc<str>, Duration)>,
     },
+}
+
+impl AttemptEnd {
+    /// Returns the end of an attempt whose handler has panicked with `message`.
+    pub fn panicked(message: String) -> Self {
+        Self::Panicked { message, after: None }
+    }
+
+    /// Turns a panic into a permanent error. Flows and actors do not retry a panic, because they
+    /// would replay the same input into the same code.
+    #[must_use]
+    pub fn with_final_panic(self) -> Self {
+        match self {
+            Self::Panicked { message, .. } => Self::Permanent(FatalMistake::panic(&message)),
+            other => other,
+        }
+    }
 }
 
 /// The action to take on a job after an attempt has ended.
@@ -574,104 +619,6 @@ impl Disposition {
     }
 }
 
-/// The exponential backoff between the attempts of a job.
-///
-/// The delay starts at [`backoff`](Self::backoff) and doubles after each failed attempt, up to
-/// [`backoff_max`](Self::backoff_max). Jitter then shortens it by up to a quarter, so that jobs
-/// which failed together are not retried together. The number of attempts is set separately, with
-/// `max_attempts`.
-///
-/// # Examples
-///
-/// ```
-/// # use meshwork_protocol::job::RetryPolicy;
-/// use std::time::Duration;
-///
-/// // Retry after about 5, 10, 20 and 40 seconds, and then about once per minute.
-/// let policy =
-///     RetryPolicy { backoff: Duration::from_secs(5), backoff_max: Duration::from_secs(60) };
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RetryPolicy {
-    /// The delay after the first failed attempt, before jitter. Defaults to 1 second.
-    pub backoff: Duration,
-    /// The upper limit on the delay. Defaults to 1 hour.
-    pub backoff_max: Duration,
-}
-
-impl Default for RetryPolicy {
-    fn default() -> Self {
-        Self { backoff: Duration::from_secs(1), backoff_max: Duration::from_secs(3_600) }
-    }
-}
-
-impl RetryPolicy {
-    /// Decides whether `job` is finished or runs again after an attempt.
-    ///
-    /// `attempt` is the number of that attempt, starting at 1. `end` is how the attempt ended, and
-    /// `max_attempts` is the job's attempt limit.
-    ///
-    /// Timeouts and retryable errors are retried while attempts remain. Panics, undecodable
-    /// arguments and permanent errors are never retried, because another attempt would fail in the
-    /// same way. Snoozing does not count as an attempt, so a job can snooze any number of times.
-    #[doc(hidden)]
-    pub fn decide(
-        &self,
-        job: &JobId,
-        attempt: u32,
-        max_attempts: u32,
-        end: AttemptEnd,
-    ) -> Disposition {
-        let (error, after) = match end {
-            AttemptEnd::Succeeded(result)
-            | AttemptEnd::Recorded(result)
-            | AttemptEnd::Led { result, .. } => {
-                return Disposition::Succeeded(result);
-            }
-            AttemptEnd::Permanent(error) => return Disposition::Dead(truncate_error(error)),
-            AttemptEnd::BadArguments(error) => {
-                return Disposition::Dead(truncate_error(format!(
-                    "{ARGUMENTS_UNDECODABLE}{error}"
-                )));
-            }
-            AttemptEnd::Panicked(error) => {
-                return Disposition::Dead(truncate_error(FatalMistake::panic(&error)));
-            }
-            AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
-            AttemptEnd::Cancelled => return Disposition::Cancelled,
-            AttemptEnd::Halted(error) => {
-                return Disposition::GivenUp { delay: Halted::DELAY, error: truncate_error(error) };
-            }
-            AttemptEnd::Continued => {
-                return Disposition::Snoozed { delay: Duration::ZERO, reason: CONTINUING.into() };
-            }
-            AttemptEnd::Snoozed { reason, delay } => {
-                return Disposition::Snoozed { delay, reason: truncate_error(reason) };
-            }
-            AttemptEnd::NotStarted { error, delay } => {
-                return Disposition::GivenUp { delay, error: truncate_error(error) };
-            }
-            AttemptEnd::TimedOut { limit, after } => {
-                (format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}"), after)
-            }
-            AttemptEnd::Retry { error, after } => (error, after),
-        };
-        if attempt >= max_attempts {
-            let error = if max_attempts > 1 {
-                format!("{error} (attempt {attempt} of {max_attempts})")
-            } else {
-                error
-            };
-            return Disposition::Dead(truncate_error(error));
-        }
-        let failures = attempt.saturating_sub(1);
-        let delay = after.unwrap_or_else(|| {
-            with_jitter(backoff(self.backoff, failures, self.backoff_max), job, attempt)
-        });
-        Disposition::RetryAfter { delay, error: truncate_error(error) }
-    }
-}
-
 /// Truncates an error message to [`ERROR_BYTES_MAX`] bytes, at a character boundary.
 pub(crate) fn truncate_error(mut error: String) -> String {
     if error.len() > ERROR_BYTES_MAX {
@@ -743,68 +690,6 @@ impl FinalCause {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn retry(error: &str) -> AttemptEnd {
-        AttemptEnd::Retry { error: error.into(), after: None }
-    }
-
-    fn timed_out(after: Option<Duration>) -> AttemptEnd {
-        AttemptEnd::TimedOut { limit: Duration::from_secs(1), after }
-    }
-
-    #[test]
-    fn retry_delay_doubles_up_to_its_cap_until_the_attempts_are_used_up() {
-        let policy =
-            RetryPolicy { backoff: Duration::from_secs(1), backoff_max: Duration::from_secs(5) };
-        let id = JobId::from_parts(7, [0; 10]);
-        let delays: Vec<_> = (1..6)
-            .map(|attempt| match policy.decide(&id, attempt, 5, retry("io")) {
-                Disposition::RetryAfter { delay, .. } => Some(delay),
-                _ => None,
-            })
-            .collect();
-        let delay = |secs, attempt| Some(with_jitter(Duration::from_secs(secs), &id, attempt));
-        assert_eq!(delays, [delay(1, 1), delay(2, 2), delay(4, 3), delay(5, 4), None]);
-        assert_eq!(
-            policy.decide(&id, 5, 5, retry("io")),
-            Disposition::Dead("io (attempt 5 of 5)".into())
-        );
-    }
-
-    #[test]
-    fn permanent_errors_bad_arguments_and_panics_are_not_retried() {
-        let policy = RetryPolicy::default();
-        for (end, says) in [
-            (AttemptEnd::Permanent("no such file".into()), "no such file"),
-            (
-                AttemptEnd::BadArguments("missing field".into()),
-                "failed to decode the arguments: missing field",
-            ),
-            (AttemptEnd::Panicked("boom".into()), "handler panicked: boom"),
-        ] {
-            assert_eq!(policy.decide(&JobId::new(), 1, 10, end), Disposition::Dead(says.into()));
-        }
-        assert!(matches!(
-            policy.decide(&JobId::new(), 1, 2, timed_out(None)),
-            Disposition::RetryAfter { .. }
-        ));
-    }
-
-    #[test]
-    fn explicit_delay_overrides_backoff_and_snooze_uses_no_attempt() {
-        let (policy, pause) = (RetryPolicy::default(), Duration::from_millis(70));
-        let error = "handler timed out after 1s".to_owned();
-        assert_eq!(
-            policy.decide(&JobId::new(), 1, 2, timed_out(Some(pause))),
-            Disposition::RetryAfter { delay: pause, error }
-        );
-        let snoozed = AttemptEnd::Snoozed { reason: "not paid yet".into(), delay: pause };
-        assert_eq!(
-            policy.decide(&JobId::new(), 2, 2, snoozed),
-            Disposition::Snoozed { delay: pause, reason: "not paid yet".into() },
-            "also where it would be the last"
-        );
-    }
 
     #[test]
     fn long_errors_are_truncated_at_a_char_boundary() {

@@ -12,6 +12,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::count::{CensusBudget, CensusFindings};
 use super::stalls::STUCK_AFTER_MS;
+use crate::job::retries;
 use crate::durable::type_of;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
@@ -159,7 +160,8 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
         if used < last.attempt && repeats >= STUCK_FAILURES as usize && is_current {
             (Urgency::Critical, "cannot run on the nodes that have tried it".to_owned())
         } else if used >= STUCK_FAILURES {
-            (Urgency::Warning, format!("has failed {used} of its {} attempts", job.max_attempts))
+            let of = retries::count(job.max_attempts).map(|max| format!("of its {max} "));
+            (Urgency::Warning, format!("has failed {used} {}attempts", of.unwrap_or_default()))
         } else {
             return;
         };

@@ -120,6 +120,7 @@ fn job(key: Option<&str>) -> ClaimedJob {
         token: FencingToken(6),
         attempt: 1,
         due_for: Default::default(),
+        failing_for: Default::default(),
         started_in: None,
         is_suspect: false,
         permit: Default::default(),

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use meshwork_actors::request::json::JobJson;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::store::{Insert, Inserted, Leases};
+use meshwork_protocol::store::{JobIdentity, ReadIdentities, Insert, Inserted, Leases};
 use serde_json::json;
 
 use crate::cli::database;
@@ -38,13 +38,18 @@ async fn enqueue_one(
     json: bool,
 ) -> Result<ExitCode, String> {
     let job = maker.of_flags(arguments)?;
-    let (owner, id) = (maker.owner(), job.spec.id);
+    let (owner, id, identity) = (maker.owner(), job.spec.id, JobIdentity::of(&job.spec));
     let inserted = store.call(Insert { owner, jobs: vec![job] }).await;
     let inserted = inserted.map_err(|e| {
         format!("{e}; the job may still have been stored; check with `meshwork jobs {id}`")
     })?;
     let (id, there_before) = match inserted.first() {
-        Some(Inserted::Duplicate) => (id, Some("id")),
+        Some(Inserted::Duplicate) => {
+            let stored = store.call(ReadIdentities { jobs: vec![id] }).await;
+            let stored = stored.map_err(|e| e.to_string())?;
+            stored.iter().try_for_each(|it| identity.check_repeats(it)).map_err(|e| e.to_string())?;
+            (id, Some("id"))
+        }
         Some(Inserted::Another(other)) => (*other, Some("unique key")),
         _ => (id, None),
     };

@@ -59,8 +59,9 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
 }
 
 async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<ExitCode> {
-    let jobs = admin.batches(selection(args)).await?.concat();
-    let (mut queued, mut complaints) = (Vec::new(), Vec::new());
+    let mut left = Vec::new();
+    let jobs = admin.batches(selection(args), &mut left).await?.concat();
+    let (mut queued, mut complaints) = (Vec::new(), explain(args, left).0);
     let result = admin.rewind_all(jobs, step, args.ids.is_empty(), |result| match result {
         Ok(job) => queued.push(job),
         Err(refusal) => complaints.push(refusal.to_string()),

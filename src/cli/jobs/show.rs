@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use meshwork_actors::admin::{Inspection, Listed, TracedJob};
+use meshwork_protocol::job::retries;
 use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;
 use meshwork_protocol::store::inspect::waits::WaitReason;
@@ -111,7 +112,7 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
             status_name(listed.status, listed.halted).into(),
             job.handler.to_string(),
             job.tenant.to_string(),
-            format!("{}/{}", job.attempts, job.max_attempts),
+            attempts(job),
             format!("{} ago", age(now_ms, job.accepted_ms)),
             detail_text(listed, now_ms),
             job.error.as_deref().map(error_line).unwrap_or_default(),
@@ -125,11 +126,16 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
     text
 }
 
+fn attempts(JobSummary { attempts, max_attempts, .. }: &JobSummary) -> String {
+    retries::count(*max_attempts).map_or_else(|| attempts.to_string(), |max| format!("{attempts}/{max}"))
+}
+
 fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> String {
-    let JobSummary { id, handler, tenant, attempts, max_attempts, .. } = job;
+    let JobSummary { id, handler, tenant, .. } = job;
+    let attempts = attempts(job);
     let (accepted, detail_text) = (age(now_ms, job.accepted_ms), detail_text(listed, now_ms));
     let more = format!(
-        "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {detail_text}"
+        "tenant {tenant}, attempts {attempts}, accepted {accepted} ago, {detail_text}"
     );
     let error =
         job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
@@ -187,7 +193,7 @@ pub(super) fn record(
         ("status", status_name(status, *halted).to_owned()),
         ("handler", summary.handler.to_string()),
         ("tenant", summary.tenant.to_string()),
-        ("attempts", format!("{} of {}", summary.attempts, summary.max_attempts)),
+        ("attempts", retries::out_of(summary.attempts, summary.max_attempts)),
         ("priority", summary.priority.to_string()),
         ("accepted", format!("{} by {}", time(summary.accepted_ms), job.origin)),
     ];

@@ -35,16 +35,16 @@ pub(crate) fn layer(
             return end;
         }
         let run = Guarded::new(async { runner.run(cx.0.clone()).await });
-        let end = check_result(&cx, run.await.unwrap_or_else(AttemptEnd::Panicked)).await;
+        let end = check_result(&cx, run.await.unwrap_or_else(AttemptEnd::panicked)).await;
         if cx.0.steps.has_announced.get().is_some()
             && let Some(board) = cx.0.extensions.get::<ProgressBoard>()
         {
             board.announce_last(cx.0.job.claim());
         }
         match end {
-            _ if cx.is_flow() => Box::pin(conclude(&cx, end, runner.retry_policy())).await,
+            _ if cx.is_flow() => Box::pin(conclude(&cx, end, runner.retries().policy)).await,
             AttemptEnd::BadArguments(_) => {
-                Box::pin(undecodable_job(&cx, end, runner.retry_policy())).await
+                Box::pin(undecodable_job(&cx, end, runner.retries().policy)).await
             }
             _ => end,
         }
@@ -139,7 +139,7 @@ async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> At
         (flow.journal.blame(&end), flow.journal.disposition(&cx.0.job, policy, &end))
     };
     match disposition {
-        Disposition::Dead(error) => died(cx, blame, error).await.unwrap_or(end),
+        Disposition::Dead(error) => died(cx, blame, error).await.unwrap_or(end.with_final_panic()),
         _ => end,
     }
 }

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use meshwork_actors::request::enqueue::{Enqueue, Job, UntypedEnqueue};
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::flow::children::{ChildrenDigest, StartedChildren};
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::store::NewJob;
@@ -26,7 +27,9 @@ fn digest(children: &mut dyn Iterator<Item = &UntypedEnqueue>) -> ChildrenDigest
     let mut digest = ChildrenDigest::default();
     for it in children {
         let [key, serial] = [&it.key, &it.serial].map(|key| key.as_deref().unwrap_or(""));
-        digest.push(&[it.handler.as_str(), it.tenant.as_str(), key, serial], &it.arguments);
+        // Stored digests have the default tenant in place of an inherited one.
+        let tenant = it.named_tenant().cloned().unwrap_or_else(Tenant::default_tenant);
+        digest.push(&[it.handler.as_str(), tenant.as_str(), key, serial], &it.arguments);
     }
     digest
 }
@@ -135,8 +138,8 @@ fn prepare_step_jobs<J: Job>(
         return Err(refuse("a newer job could replace this one; remove its debounce key"));
     }
     let place = |(nth, job): (usize, Enqueue<J>)| {
-        let job = job.into_child(step_job_id(as_parent(cx), &source, nth), &own.tenant);
-        let job = cx.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
+        let job = job.with_derived_id(step_job_id(as_parent(cx), &source, nth));
+        let job = cx.place(job.descend_from(own).into_untyped()).map_err(|e| refuse(&e))?;
         bytes += job.spec.arguments.len();
         let is_behind =
             (&job.spec.tenant, &job.spec.terms.serial) == (&own.tenant, &own.terms.serial);

@@ -38,6 +38,7 @@ impl StepDefaults {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StepOptions {
     pub(crate) max_attempts: u32,
+    pub(crate) period: Duration,
     /// Overrides the handler's backoff.
     pub(crate) backoff: Option<RetryPolicy>,
     pub(crate) timeout: Option<Duration>,
@@ -46,8 +47,9 @@ pub(crate) struct StepOptions {
 impl StepOptions {
     pub(crate) fn of_job(cx: &JobContext) -> Self {
         let job = &cx.0.job.spec;
-        let timeout = StepDefaults::of(cx).0.limit(job);
-        Self { max_attempts: job.max_attempts, backoff: job.overrides.retry, timeout }
+        let handler = &StepDefaults::of(cx).0;
+        let (timeout, period) = (handler.limit(job), handler.retries().period.unwrap_or(Duration::MAX));
+        Self { max_attempts: job.max_attempts, period, backoff: job.overrides.retry, timeout }
     }
 }
 
@@ -84,7 +86,7 @@ impl Try<'_> {
             let work =
                 async { Guarded::new(work).await.map(|()| AttemptEnd::Succeeded(Arc::default())) };
             match timed(self.timeout, work).await {
-                AttemptEnd::Panicked(panic) => {
+                AttemptEnd::Panicked { message: panic, .. } => {
                     Err(refusal(cx, format!("the step `{name}` {PANICKED}{panic}")))
                 }
                 AttemptEnd::TimedOut { limit, .. } => {
@@ -168,9 +170,9 @@ async fn back_off(
         })?;
         failure.delay_ms = delay.map(|it| micros(it).div_ceil(1_000));
     }
-    let policy = options.backoff.unwrap_or(defaults.0.retry_policy());
-    let rule = RetryRule { max_attempts: options.max_attempts, policy };
-    let next = flow(cx).journal.end_try(cx.0.job.claim(), name, rule, failure);
+    let policy = options.backoff.unwrap_or(defaults.0.retries().policy);
+    let rule = RetryRule { max_attempts: options.max_attempts, period: options.period, policy };
+    let next = flow(cx).journal.end_try(cx.0.job.claim(), name, rule, failure, now_ms(cx));
     let ran_ms = step.ran_ms().unwrap_or(0);
     match next {
         AfterTry::Fail(failure) => {

@@ -104,7 +104,7 @@ impl NodeBackend {
         // the job, so the waiting handler could hold up the drain.
         let job = self.accept_one(job, false).await?;
         _ = self.stored_calls.send(job);
-        Ok(self.await_job(job).await?)
+        self.stalls.guard_job(job, async { Ok(self.await_job(job).await?) }).await
     }
 
     async fn call_actor(
@@ -115,7 +115,7 @@ impl NodeBackend {
         let (_waiting, handler) = is_in_handler().then(oneshot::channel::<()>).unzip();
         let stored = match self.enqueuer.call(&message, handler).await {
             Reply::Done(result) => return Ok(Recorded::Succeeded(result)),
-            Reply::Stored => message.id,
+            Reply::Stored => self.node_admin().check_id(&message).await.map(|()| message.id)?,
             Reply::Declined => self.accept_one(message, is_in_handler()).await?,
             Reply::Overloaded(waited) => {
                 return Err(EnqueueError::Overloaded { tenant: message.tenant, waited }.into());
@@ -124,7 +124,7 @@ impl NodeBackend {
         };
         _ = self.stored_calls.send(stored);
         // Most calls are answered directly, so keep this large future out of theirs.
-        Box::pin(self.stalls.guard(stored, is_shared, self.await_message(stored, is_shared))).await
+        Box::pin(self.stalls.guard_message(stored, is_shared, self.await_message(stored, is_shared))).await
     }
 
     /// Awaits the reply to a stored message. If the calling job and the message are deadlocked on a

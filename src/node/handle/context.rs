@@ -13,7 +13,8 @@ pub(crate) struct OwnMesh(pub(crate) OnceLock<Mesh>);
 
 impl JobContext {
     /// Returns the handle of the node that runs this attempt, for lookups, passes and
-    /// other code that needs a [`Mesh`].
+    /// other code that needs a [`Mesh`]. Jobs, calls, signals and topics that name no tenant get this
+    /// job's tenant through the handle, also in a task that the handler spawns.
     ///
     /// To enqueue follow-up jobs, prefer [`enqueue`](Self::enqueue) and
     /// [`enqueue_batch`](Self::enqueue_batch), which are part of the
@@ -32,6 +33,6 @@ impl JobContext {
              TestMesh::context instead",
             )
         };
-        Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone())
+        Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone().of_job(self.0.job.spec.clone()))
     }
 }

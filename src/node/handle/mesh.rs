@@ -25,6 +25,7 @@ use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
 use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -260,7 +261,7 @@ impl Mesh {
             table: wired.table.clone(),
             overviews,
         });
-        let handle = MeshHandle { backend: backend.clone() };
+        let handle = MeshHandle::new(backend.clone());
         let wired = ActorHandles {
             pause_starts: wired.pause_starts,
             pause_stealer: wired.pause_stealer,
@@ -370,6 +371,10 @@ impl Mesh {
     /// awaits. A `TestMesh` uses the ids to run those jobs and messages.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.backend.stored_calls
+    }
+
+    pub(crate) fn stalls(&self) -> &StallWatch {
+        &self.0.backend.stalls
     }
 
     /// Makes the callers that await `job` look up its outcome now.
@@ -483,6 +488,14 @@ impl Mesh {
     /// the node that owns a routing key on the hash ring.
     pub fn ring_keeper(&self) -> Addr<RingKeeper> {
         self.0.wired.ring_keeper.clone()
+    }
+}
+
+impl Mesh {
+    /// Returns this handle as the one that the handler of `job` uses.
+    pub(super) fn of_job(mut self, job: Arc<JobSpec>) -> Self {
+        self.1.job = Some(job);
+        self
     }
 }
 

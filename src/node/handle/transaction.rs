@@ -43,6 +43,6 @@ impl Mesh {
         job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         may_send()?;
-        self.0.backend.enqueuer.enqueue_in(client, job.into_enqueue()).await
+        self.0.backend.enqueuer.enqueue_in(client, self.adopt(job)).await
     }
 }

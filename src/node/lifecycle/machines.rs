@@ -68,7 +68,7 @@ pub(crate) fn host(
         poll_interval: config.poll_interval,
         protocol_period: config.swim.protocol_period,
     };
-    let policies = types.keys().map(|name| (name.clone(), handlers[name].retry_policy())).collect();
+    let policies = types.keys().map(|name| (name.clone(), handlers[name].retries())).collect();
     HostConfig { here, known, types, policies, sharing, polling, affinity_wait }
 }
 

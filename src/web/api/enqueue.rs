@@ -113,6 +113,7 @@ pub(super) fn refusal(error: EnqueueError) -> ApiError {
         }
         EnqueueError::Store(error) => return error.into(),
         EnqueueError::Busy { .. } | EnqueueError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        EnqueueError::IdTaken(_) => StatusCode::CONFLICT,
         _ => StatusCode::BAD_REQUEST,
     };
     ApiError::new(status, error.to_string())

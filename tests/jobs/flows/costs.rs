@@ -250,6 +250,7 @@ fn flow_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
         token: FencingToken(token),
         attempt: 1,
         due_for: Duration::ZERO,
+        failing_for: Duration::ZERO,
         started_in: None,
         is_suspect: false,
         permit: Permit::None,

@@ -65,6 +65,7 @@ impl Scenario<'_> {
             schema,
             &job.affinity,
             &job.spec,
+false,
         );
         own.push(id.await.unwrap());
     }

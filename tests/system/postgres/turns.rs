@@ -53,7 +53,7 @@ pub(super) async fn close_all(
 }
 
 async fn enqueue(user: &Client, job: JobSpec) {
-    postgres::insert(user, "meshwork", &node("a"), &job).await.unwrap();
+    postgres::insert(user, "meshwork", &node("a"), &job, false).await.unwrap();
 }
 
 async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {

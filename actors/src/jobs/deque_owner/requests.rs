@@ -14,7 +14,7 @@ use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
-    ClaimDue, HandlersOf, Insert, Leases, NextDue, Release, Retake, SaveStep, StoreError,
+    ClaimDue, HandlersOf, Insert, Leases, NextDue, ReadIdentities, Release, Retake, SaveStep, StoreError,
     StoreResult, Unserved,
 };
 
@@ -28,6 +28,8 @@ use crate::store::messages::StoreRecipient;
 pub struct StoreRecipients {
     /// Inserts accepted jobs.
     pub insert: StoreRecipient<Insert>,
+    /// Reads the jobs that have the ids which users chose.
+    pub identities: StoreRecipient<ReadIdentities>,
     /// Stores the steps that start children.
     pub save_step: StoreRecipient<SaveStep>,
     /// Claims due jobs.

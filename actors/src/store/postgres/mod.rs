@@ -84,6 +84,7 @@ use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
@@ -427,6 +428,7 @@ tasks! {
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListQueues, WasQueueUsed, RetryJobs, Prune, ReadBursts;
     Bulk, Write: ReadOptions, ReadWaits, CheckRetry, CancelledDependants, Shrink, ListLimits;
+    Bulk, Write: ReadIdentities;
 }
 
 impl Handler<AnyCall> for PostgresStore {

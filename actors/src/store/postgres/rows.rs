@@ -139,6 +139,7 @@ impl<'a> EncodedJob<'a> {
         let attempts = u32::try_from(fields.next::<i32>()?)?;
         let is_started: bool = fields.next()?;
         let due_for = fields.duration()?.unwrap_or_default();
+        let failing_for = fields.duration()?.unwrap_or_default();
         let has_steps = fields.next()?;
         let is_suspect = fields.next()?;
         let due;
@@ -184,6 +185,7 @@ impl<'a> EncodedJob<'a> {
             // If the job has started, `attempts` already includes this attempt.
             attempt: attempts.saturating_add(u32::from(!is_started)),
             due_for,
+            failing_for,
             started_in: claimed_in.filter(|_| is_started),
             is_suspect,
             permit: Default::default(),

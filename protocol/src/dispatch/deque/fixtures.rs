@@ -55,6 +55,7 @@ pub(crate) fn claimed(spec: JobSpec, token: u64) -> ClaimedJob {
         token,
         attempt: 1,
         due_for,
+        failing_for: Duration::ZERO,
         started_in: None,
         is_suspect: false,
         permit: Default::default(),

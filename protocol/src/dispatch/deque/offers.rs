@@ -247,6 +247,7 @@ mod tests {
                 token: FencingToken(u64::MAX),
                 attempt: u32::MAX,
                 due_for: Duration::ZERO,
+                failing_for: Duration::ZERO,
                 started_in: None,
                 is_suspect: false,
                 permit: Default::default(),

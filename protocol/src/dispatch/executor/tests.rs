@@ -3,6 +3,7 @@
 use indexmap::IndexMap;
 
 use super::*;
+use crate::job::RetryPolicy;
 use crate::dispatch::bounds::STARTED_AHEAD_WAIT;
 use crate::dispatch::credit::ExecutorPace;
 use crate::dispatch::deque::fixtures::{at_ms, claimed, id, spec};
@@ -20,7 +21,7 @@ fn executor(slots: usize) -> Executor {
 
 pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     let policy = RetryPolicy { backoff: Duration::from_millis(8), ..RetryPolicy::default() };
-    let policies = IndexMap::from([(spec(0).handler, policy)]);
+    let policies = IndexMap::from([(spec(0).handler, HandlerRetries { policy, period: None })]);
     Executor::new(ExecutorConfig { slots, shards, policies })
 }
 

@@ -220,7 +220,7 @@ impl Host {
                 return self.store_turn_calls(actor);
             }
             Ok(CloseOutcome::Conflict)
-                if actor.batch.messages.iter().any(|it| it.spec.terms.at_most_once) =>
+                if actor.batch.messages.iter().any(|it| it.spec.runs_once()) =>
             {
                 return self.abort(actor, "the actor's state was changed while the message ran");
             }
@@ -331,11 +331,11 @@ impl Host {
         let job = actor.batch.messages[0].clone();
         let next_node =
             self.successor(&job.spec).filter(|_| matches!(end, AttemptEnd::NotStarted { .. }));
-        let policy = self.config.policies.get(&job.spec.handler).copied().unwrap_or_default();
+        let retries = self.config.policies.get(&job.spec.handler).copied().unwrap_or_default();
         let disposition = if actor.is_cancelled() {
             Disposition::Cancelled
         } else {
-            job.disposition(policy, end)
+            job.disposition(retries.policy, end.with_final_panic())
         };
         self.finish(
             actor,

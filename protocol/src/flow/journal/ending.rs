@@ -38,7 +38,7 @@ impl Journal {
         policy: RetryPolicy,
         end: &AttemptEnd,
     ) -> Disposition {
-        let end = end.clone();
+        let end = end.clone().with_final_panic();
         job.disposition(
             policy,
             if self.has_renewed { AttemptEnd::Renewed(end.into()) } else { end },
@@ -52,7 +52,7 @@ impl Journal {
                 return Blame { fault: Some(*fault), signals: self.malformed.clone() };
             }
             (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
-            (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
+            (_, AttemptEnd::Panicked { .. }) => Some(Fault::Mistake),
             _ => None,
         };
         Blame { fault, signals: Vec::new() }

@@ -6,7 +6,7 @@ use super::{FailedWork, Journal};
 use crate::flow::notes::{FailureKind, Note, StepFailure};
 use crate::flow::retries::{RetryState, StoredBackoff};
 use crate::job::encoding::StepBackoff;
-use crate::job::{AttemptEnd, Claim, Disposition, RetryPolicy};
+use crate::job::{AttemptEnd, Claim, Disposition, RetryPolicy, retries};
 use crate::store::SaveStep;
 use crate::time::Instant;
 
@@ -15,6 +15,8 @@ use crate::time::Instant;
 pub struct RetryRule {
     /// The maximum number of tries, not counting those that snooze.
     pub max_attempts: u32,
+    /// How long the step is retried if `max_attempts` is no count.
+    pub period: Duration,
     /// The backoff after an error that requests no delay of its own.
     pub policy: RetryPolicy,
 }
@@ -59,6 +61,7 @@ impl Journal {
         name: &str,
         rule: RetryRule,
         mut failure: StepFailure,
+        unix_ms: u64,
     ) -> AfterTry {
         self.history.interrupted.remove(name);
         let (error, after) =
@@ -70,7 +73,9 @@ impl Journal {
                 AttemptEnd::Snoozed { reason: error, delay: after.unwrap_or_default() }
             }
         };
-        let (number, max) = (self.try_number(name), rule.max_attempts);
+        let since_ms = self.current_backoff(name).and_then(|it| it.state.since_ms).unwrap_or(unix_ms);
+        let (number, failing_for) = (self.try_number(name), Duration::from_millis(unix_ms.saturating_sub(since_ms)));
+        let max = retries::limit(rule.max_attempts, Some(rule.period), number, failing_for);
         // The derived id gives each step its own jitter.
         let (failures, delay, error) =
             match rule.policy.decide(&claim.job.child(name), number, max, end) {
@@ -89,7 +94,8 @@ impl Journal {
             branch.failed_try = (failures == number).then(|| error.clone());
         }
         let serial = self.history.backoffs.get(name).map_or(0, |it| it.state.serial + 1);
-        let state = RetryState { step: name.into(), serial, run: self.run, failures, error };
+        let since_ms = (failures == number).then_some(since_ms);
+        let state = RetryState { step: name.into(), serial, run: self.run, failures, since_ms, error };
         let mut request = state.request(claim, delay);
         // This node can decode the flow, so delete the deadlines stored by nodes that could not.
         // The next such node then gets a new deadline for passing the flow on.

@@ -118,11 +118,8 @@ impl StepBackoff {
 
     /// Returns the error to store after this try of `step`.
     pub fn error(step: &str, attempt: u32, max_attempts: u32, cause: &str) -> String {
-        format!(
-            "{}{step}{}{attempt} of {max_attempts}): {cause}",
-            Self::BEFORE_NAME,
-            Self::AFTER_NAME
-        )
+        let attempt = super::retries::out_of(attempt, max_attempts);
+        format!("{}{step}{}{attempt}): {cause}", Self::BEFORE_NAME, Self::AFTER_NAME)
     }
 
     /// Returns `true` if `error` describes a failed try of a step. Pass only the error of an

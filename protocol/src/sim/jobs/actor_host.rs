@@ -6,6 +6,7 @@ use super::actor_shard::SimActorShard;
 use super::actors::Actors;
 use super::ledger::{Ledger, Version};
 use super::{JobKind, Jobs, Message, NodePart, Output, Refused, SimStoreCall, ToActors, ToDeque};
+use crate::job::HandlerRetries;
 use crate::dispatch::notice::Notice;
 use crate::dispatch::placement::RunsAt;
 use crate::dispatch::{deque, lease, outcomes, steal};
@@ -28,7 +29,7 @@ impl Jobs {
         let config = HostConfig {
             known: names.iter().map(|name| (name.clone(), at(name))).collect(),
             types: names.iter().map(|name| (name.clone(), Ledger::NAME.into())).collect(),
-            policies: names.iter().map(|name| (name.clone(), self.config.retry)).collect(),
+            policies: names.iter().map(|name| (name.clone(), HandlerRetries { policy: self.config.retry, period: None })).collect(),
             sharing: self.config.sharing.clone(),
             polling: self.config.polling,
             affinity_wait: self.config.deque.affinity_wait,

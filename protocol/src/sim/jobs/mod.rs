@@ -41,6 +41,7 @@ pub use self::messages::{
 pub use self::output::{Output, Refused};
 pub use self::periodic::Periodic;
 pub use self::runner::HandlerPoll;
+use crate::job::HandlerRetries;
 use crate::dispatch::deque::{
     DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
 };
@@ -67,6 +68,9 @@ use crate::schedule::Scheduler;
 use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
+
+/// How long a simulated job without a count of attempts is retried.
+pub const SIM_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 /// The job settings shared by all nodes of a world.
 #[derive(Clone, Debug)]
@@ -190,7 +194,8 @@ impl Jobs {
         let mut rng = fastrand::Rng::with_seed(seed);
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let known = JobKind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
-        let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
+        let retries = HandlerRetries { policy: config.retry, period: Some(SIM_RETRY_PERIOD) };
+        let policies = handlers.names().map(|name| (name.clone(), retries)).collect();
         let chunk_rules =
             config.chunks.iter().map(|rule| (JobKind::Rare.handler(), *rule)).collect();
         let executor = ExecutorConfig { slots: config.slots, shards: config.shards, policies };

@@ -32,7 +32,8 @@ pub struct JobSummary {
     /// The number of attempts started since the job was accepted, or since an operator last retried
     /// it.
     pub attempts: u32,
-    /// The maximum number of attempts, including the first.
+    /// The maximum number of attempts, including the first. It is `UNCOUNTED` if the job is retried for
+    /// a time instead.
     pub max_attempts: u32,
     /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
@@ -46,6 +47,14 @@ pub struct JobSummary {
     pub owner: Option<NodeId>,
     /// The error of the most recent failed attempt. It is cleared when the job succeeds.
     pub error: Option<String>,
+}
+
+impl JobSummary {
+    /// Returns `true` if the job has used its only attempt, so that only a retry by its id repeats it.
+    #[doc(hidden)]
+    pub fn has_used_only_attempt(&self) -> bool {
+        self.state.is_final() && self.max_attempts == 1 && self.attempts > 0
+    }
 }
 
 fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {

@@ -14,7 +14,7 @@
 //! Once applied, the values belong to the job, and later registrations do not change them.
 
 use crate::job::JobSpec;
-pub use crate::job::defaults::{HandlerDefaults, Inherits, MAX_ATTEMPTS_DEFAULT};
+pub use crate::job::defaults::{HandlerDefaults, Inherits};
 use crate::job::handlers::HandlerSet;
 
 impl Inherits {

@@ -87,6 +87,8 @@ pub enum RetryRefusal {
     /// A [rewind](crate::store::flows::runs::Rewind) would discard this [busy](crate::store::flows::compensation) descendant, whose work
     /// or compensations could then overlap with the new run.
     DescendantBusy(JobId),
+    /// The job has used its only attempt, and the retry does not name its id.
+    RunsOnce,
 }
 
 impl fmt::Display for RetryRefusal {
@@ -115,6 +117,9 @@ impl fmt::Display for RetryRefusal {
                 "its descendant {job} is running or has compensations to finish; try again when \
                  it and they have finished, or rewind that job instead. Cancelling it can fail \
                  a flow that waits for it; see \"Rewinding\" in docs/flows/long-lived.md"
+            ),
+            Self::RunsOnce => f.write_str(
+                "it may run only once; check its effect, and then retry it by its id",
             ),
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \

@@ -17,11 +17,11 @@ use crate::store::request::Request;
 /// one actor turn. This much text fills one commit.
 pub const CHUNK_BYTES_MAX: usize = 4 << 20;
 
-/// Returns `true` if `job` can run as a follower of `leader`. A job that is at-most-once, can
+/// Returns `true` if `job` can run as a follower of `leader`. A job that runs only once, can
 /// expire or is in another queue can only be a leader, because the store has to check it when it
 /// starts.
 pub fn may_follow(leader: &JobSpec, job: &JobSpec) -> bool {
-    !job.terms.at_most_once && job.terms.expires.is_none() && job.terms.queue == leader.terms.queue
+    !job.runs_once() && job.terms.expires.is_none() && job.terms.queue == leader.terms.queue
 }
 
 /// Reads the state stored under a serial key, and the jobs (followers) that wait behind the key's

@@ -136,8 +136,8 @@ pub struct HeldJob {
     pub strikes: u32,
     /// Whether the job is on its last attempt.
     pub is_last: bool,
-    /// Whether the job's [`Terms`](crate::job::Terms) make it at-most-once.
-    pub at_most_once: bool,
+    /// Whether the job [runs only once](crate::job::JobSpec::runs_once).
+    pub runs_once: bool,
     /// Whether the job was cancelled while it ran.
     pub is_cancelled: bool,
     /// Whether the job is a [message](crate::job::JobSpec::is_message) to an actor, which needs no slot.
@@ -228,13 +228,13 @@ impl CrashRule {
         let orphan = |job: &HeldJob| {
             let (is_started, is_crash) = (job.started.is_some(), end == LeaseEnd::Crash);
             let is_cancelled = is_started && job.is_cancelled;
-            let is_over = is_started && (job.at_most_once || (is_crash && job.is_last));
+            let is_over = is_started && (job.runs_once || (is_crash && job.is_last));
             let had_begun = job.started.is_some_and(|nth| job.is_message || nth < ahead) || is_over;
             let is_blamed = was_alone || job.is_suspect && (job.is_message || blames_job);
             let mut orphaned = Orphaned {
                 state: JobState::Queued,
                 had_begun,
-                is_uncounted: is_started && !is_crash && !job.at_most_once,
+                is_uncounted: is_started && !is_crash && !job.runs_once,
                 charges: job.charges,
                 is_suspect: is_started && is_crash,
                 // Cap the strikes at the number of lease expiries, so that a manual retry, which
@@ -342,7 +342,7 @@ mod tests {
             charges,
             strikes: 0,
             is_last: false,
-            at_most_once: false,
+            runs_once: false,
             is_cancelled: false,
             is_message: false,
             is_suspect: false,
@@ -440,7 +440,7 @@ mod tests {
     fn started_job_that_must_not_run_again_is_marked_dead_when_its_lease_ends() {
         let rule = CrashRule::default();
         let last = HeldJob { is_last: true, ..started(1, 0, 0) };
-        let once = HeldJob { at_most_once: true, ..started(2, 0, 0) };
+        let once = HeldJob { runs_once: true, ..started(2, 0, 0) };
         let waits = HeldJob { started: None, ..once };
         let over = |what: &str| format!("{what}, and has no attempt left");
         let crashed = suspect(JobState::Dead, true, (0, 0), &over(INTERRUPTED));

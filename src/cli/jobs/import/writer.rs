@@ -5,7 +5,7 @@
 //! it. A job with a missing prerequisite is held back in the [`ImportBacklog`], and is rejected if
 //! the prerequisite is still missing when the input ends.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, HashMap};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use indicatif::ProgressBar;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
-use meshwork_protocol::store::{Insert, Inserted, Lookup, StoreError, StoreResult};
+use meshwork_protocol::store::{JobIdentity, ReadIdentities, Insert, Inserted, Lookup, StoreError, StoreResult};
 use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::mpsc::Receiver;
 
@@ -104,7 +104,7 @@ impl ImportWriter<'_> {
             }
             let jobs = ready.iter().map(|entry| entry.job.clone()).collect();
             match self.call(Insert { owner: self.maker.owner(), jobs }).await? {
-                Ok(outcomes) => self.count(&ready, &outcomes)?,
+                Ok(outcomes) => self.count(&ready, &outcomes).await?,
                 // The error does not name the job, so the batch is halved until that job is alone.
                 Err(StoreError::Unusable(error)) if error.starts_with(REJECTED_VALUE) => {
                     if let [entry] = &ready[..] {
@@ -170,13 +170,26 @@ impl ImportWriter<'_> {
         Ok(stored)
     }
 
-    fn count(
+    /// Counts the outcomes of an insert. A job whose id belongs to a different job is invalid.
+    async fn count(
         &mut self,
         entries: &[ImportEntry],
         outcomes: &[Inserted],
     ) -> Result<(), ImportStopped> {
+        let exist = entries.iter().zip(outcomes).filter(|it| *it.1 == Inserted::Duplicate);
+        let (jobs, mut stored) = (Vec::from_iter(exist.map(|it| it.0.job.spec.id)), HashMap::new());
+        if !jobs.is_empty() {
+            let found = self.call(ReadIdentities { jobs }).await?;
+            let found = found.map_err(|error| ImportStopped::Failed(error.to_string()))?;
+            stored.extend(found.into_iter().map(|it| (it.id, it)));
+        }
         for (entry, outcome) in entries.iter().zip(outcomes) {
             self.released.remove(&entry.location.position());
+            let checked = stored.get(&entry.job.spec.id).map(|it| JobIdentity::of(&entry.job.spec).check_repeats(it));
+            if let Some(Err(taken)) = checked {
+                self.skip(entry.location, &taken.to_string());
+                continue;
+            }
             let holder = if let Inserted::Another(holder) = outcome { Some(*holder) } else { None };
             if holder.is_some() || *outcome == Inserted::Duplicate {
                 self.report.duplicates += 1;

@@ -1,6 +1,6 @@
 //! Enqueues a job or a batch inside a transaction that belongs to the caller.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use futures_util::future::try_join_all;
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
@@ -30,7 +30,7 @@ const INSERT: &str = "
         traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
         limit_key => $26,
         debounce_key => $27, debounce_for => $28::bigint * interval '1 millisecond',
-        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb
+        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb, checks_id => $31
     )";
 
 /// The cap on times and delays, a few thousand years, which keeps them within the range of
@@ -41,13 +41,15 @@ const LATEST_MS: i64 = 1 << 47;
 /// the job's id, or the id of the existing job that holds its unique key.
 ///
 /// # Errors
-/// Returns [`StoreError::Failed`] if the server rejects the statement. The transaction can then
+/// Returns [`StoreError::Failed`] if the server rejects the statement, for example because a
+/// different job has the chosen id. The transaction can then
 /// only be rolled back.
 pub async fn insert(
     client: &impl GenericClient,
     schema: &str,
     affinity: &NodeId,
     spec: &JobSpec,
+    is_id_chosen: bool,
 ) -> Result<JobId, StoreError> {
     let held = |ms: Option<i64>| ms.map(|ms| ms.min(LATEST_MS));
     let (retry, terms) = (spec.overrides.retry, &spec.terms);
@@ -86,7 +88,8 @@ pub async fn insert(
         debounce.map(|it| &*it.key),
         debounce.map(|it| saturated(it.quiet_ms)),
         debounce.and_then(|it| it.max_ms).map(saturated),
-        terms.metadata.as_ref().map(Metadata::to_json)
+        terms.metadata.as_ref().map(Metadata::to_json),
+        is_id_chosen
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     let id = inserted.and_then(|row| row.try_get(0));
@@ -116,7 +119,9 @@ pub async fn insert_batch(
     batch: Batch,
     place: impl Fn(UntypedEnqueue) -> (NodeId, JobSpec),
 ) -> Result<Tickets, EnqueueError> {
-    let jobs = checked_requests(batch)?.into_iter().map(place);
+    let requests = checked_requests(batch)?;
+    let chosen: HashSet<JobId> = requests.iter().filter(|it| it.has_chosen_id()).map(|it| it.id).collect();
+    let jobs = requests.into_iter().map(place);
     let jobs = jobs.map(|(affinity, job)| Ok((affinity, checked_job(job)?)));
     let mut jobs = jobs.collect::<Result<Vec<_>, EnqueueError>>()?;
     let ids: Vec<JobId> = jobs.iter().map(|(_, job)| job.id).collect();
@@ -136,8 +141,9 @@ pub async fn insert_batch(
             *after = after.iter().map(stored).collect();
         }
         let mut inserts = Vec::new();
-        for (affinity, job) in &*run {
-            inserts.push(insert(client, schema, affinity, job));
+        for ((affinity, job), id) in run.iter().zip(&ids[accepted.len()..]) {
+            let is_id_chosen = job.id == *id && chosen.contains(id);
+            inserts.push(insert(client, schema, affinity, job, is_id_chosen));
         }
         for stored in try_join_all(inserts).await? {
             let (id, mut inserted) = (ids[accepted.len()], Inserted::Unclaimed);

@@ -1,16 +1,17 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::id::{HandlerName, Tenant};
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{FinalCause, JobState};
 use meshwork_protocol::store::jobs::lookup::{failure, outcome};
-use meshwork_protocol::store::{JobRow, Lookup, StoreResult};
+use meshwork_protocol::store::{JobIdentity, JobRow, Lookup, ReadIdentities, StoreResult};
 use tokio_postgres::Row;
 
 use crate::store::postgres::connection::PgConnection;
-use crate::store::postgres::query::query;
-use crate::store::postgres::read::server_limit;
-use crate::store::postgres::rows::{RowError, job_id, millis, uuid};
+use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::read::{Read, server_limit};
+use crate::store::postgres::rows::{RowError, job_id, millis, uuid, uuids};
 use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::task::Task;
 
@@ -56,5 +57,29 @@ pub(crate) fn state(number: i16, has_started: bool) -> Result<JobState, RowError
     })? {
         JobState::Claimed if has_started => Ok(JobState::Running),
         state => Ok(state),
+    }
+}
+
+const IDENTITIES: &str = "
+    SELECT j.id, j.tenant, j.handler, CASE WHEN s.fresh_run > 1 THEN j.first_arguments ELSE j.arguments END
+    FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth)
+    JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id]) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+    ORDER BY u.nth";
+
+impl Read for ReadIdentities {
+    fn query(&self) -> Query<'_> {
+        query!(IDENTITIES, uuids(&self.jobs))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<JobIdentity>, RowError> {
+        let identity = |row: &Row| {
+            Ok(JobIdentity {
+                id: job_id(row.try_get(0)?),
+                tenant: Tenant::new(row.try_get::<_, &str>(1)?)?,
+                handler: HandlerName::new(row.try_get::<_, &str>(2)?)?,
+                arguments: row.try_get::<_, Option<&str>>(3)?.map(Into::into),
+            })
+        };
+        rows.iter().map(identity).collect()
     }
 }

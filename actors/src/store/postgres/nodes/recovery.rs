@@ -17,7 +17,7 @@ use crate::store::postgres::rows::{job_id, millis, uuid};
 /// Locks the jobs that a node holds, and returns them oldest first.
 const HELD: &str = "
     SELECT held.id, held.started, held.crashes, held.lapses, held.attempts >= j.max_attempts,
-        j.at_most_once, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
+        j.max_attempts = 1, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
         (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect, held.strikes
     FROM (
         SELECT * FROM meshwork.job_states s
@@ -84,7 +84,7 @@ pub(crate) async fn orphan(
         let started: Option<i64> = row.try_get(1)?;
         let (crashes, lapses): (i32, i32) = (row.try_get(2)?, row.try_get(3)?);
         let charges = Charges { crashes: crashes.unsigned_abs(), lapses: lapses.unsigned_abs() };
-        let (is_last, at_most_once, is_cancelled) =
+        let (is_last, runs_once, is_cancelled) =
             (row.try_get(4)?, row.try_get(5)?, row.try_get(6)?);
         let started = started.map(i64::unsigned_abs);
         let (is_message, is_suspect) = (row.try_get(8)?, row.try_get(9)?);
@@ -93,7 +93,7 @@ pub(crate) async fn orphan(
             charges,
             strikes: row.try_get::<_, i32>(10)?.unsigned_abs(),
             is_last,
-            at_most_once,
+            runs_once,
             is_cancelled,
             is_message,
             is_suspect,

@@ -45,6 +45,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "UNFINISHED" => &"0, 1, 2, 5",
         "FINISHED" => &"4, 6, 7",
 
+        // The `max_attempts` of a job that is retried for a time.
+        "UNCOUNTED" => &meshwork_protocol::job::retries::UNCOUNTED,
+
         // `due_by` says which clock `due_ms` refers to, and has a flag for each other condition
         // that the job waits for. A search for due jobs matches only the values without flags, and
         // so skips every flagged job. `expires_by` names a clock in the same way, but has no flags.

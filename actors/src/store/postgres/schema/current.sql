@@ -62,6 +62,8 @@ CREATE TABLE meshwork.jobs (
     queue text COLLATE "C",
     -- JSON.
     arguments text NOT NULL,
+    -- The arguments with which a flow was enqueued, once it has continued with others.
+    first_arguments text,
     -- The routing key.
     key text,
     -- Higher values run first.
@@ -144,6 +146,8 @@ CREATE TABLE meshwork.job_states (
     attempts integer NOT NULL DEFAULT 0,
     crashes integer NOT NULL DEFAULT 0,
     lapses integer NOT NULL DEFAULT 0,
+    -- The monotonic time of the first failed attempt since the last snooze or manual retry.
+    failing_ms bigint,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes integer NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.

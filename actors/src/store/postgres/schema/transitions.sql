@@ -44,6 +44,10 @@ END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, ahead_ms, ran_ms)
     owner = CASE WHEN NOT {is_retried} THEN s.owner END,
     started = CASE WHEN NOT {is_retried} THEN s.started END,
     attempts = s.attempts - ({is_retried} AND {is_interrupted})::integer,
+    failing_ms = CASE
+        WHEN {state} = {FAILED} AND NOT {is_interrupted} THEN coalesce(s.failing_ms, me.steady_ms)
+        WHEN {state} <> {SCHEDULED} THEN s.failing_ms
+    END,
     due_ms = CASE WHEN {is_retried} THEN meshwork.after(me.steady_ms, {delay_ms}) ELSE s.due_ms END,
     due_by = CASE WHEN {is_retried} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
     expires_ms = CASE WHEN NOT {is_retried} THEN s.expires_ms END,
@@ -69,5 +73,5 @@ HIDE:
 -- A job starts over with all its attempts, after a manual retry or as the next run of a flow. The statement also sets the
 -- state, the due time and `token`.
 START_OVER:
-    owner = NULL, started = NULL, attempts = 0, crashes = 0, lapses = 0, suspect = false,
+    owner = NULL, started = NULL, attempts = 0, failing_ms = NULL, crashes = 0, lapses = 0, suspect = false,
     error = NULL, progress = NULL, expires_by = NULL, expires_ms = NULL

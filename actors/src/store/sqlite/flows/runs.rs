@@ -33,11 +33,11 @@ const FLOW: &str = sql!("
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
     UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " MONOTONIC ", owner = NULL,
-        token = token + ?3, attempts = 0, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
+        token = token + ?3, attempts = 0, failing_ms = NULL, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
         expires_ms = NULL
     WHERE seq = ?1");
 const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE job = ?1 AND is_quiet";
-const SET_ARGUMENTS: &str = "UPDATE jobs SET arguments = ?2 WHERE seq = ?1";
+const SET_ARGUMENTS: &str = "UPDATE jobs SET arguments = ?2, first_arguments = iif(?3, arguments, first_arguments) WHERE seq = ?1";
 const NEXT_RUN: &str = "UPDATE job_states SET run = coalesce(run, 1) + 1 WHERE seq = ?1";
 const START_AFRESH: [&str; 5] = [
     NEXT_RUN,
@@ -128,7 +128,7 @@ impl Operation for Continue {
             return Ok(Ok(refusal));
         }
         tx.connection.prepare_cached(RESTART)?.execute((seq, number(tx.now.monotonic_ms), 0))?;
-        tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((seq, &self.arguments))?;
+        tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((seq, &self.arguments, stored.fresh_run == 1))?;
         self.unseen.iter().try_for_each(|wait| withdraw(tx, seq, wait, number(token)))?;
         for sql in START_AFRESH {
             tx.connection.prepare_cached(sql)?.execute([seq])?;

@@ -54,7 +54,8 @@ pub(crate) const SUCCEED: &str = concat!(
 );
 pub(crate) const RETRY: &str = concat!(
     waits!(FAILED),
-    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL",
+    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
+    failing_ms = coalesce(failing_ms, ?6)",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -74,7 +75,7 @@ pub(crate) const GIVE_UP: &str = concat!(
 pub(crate) const SNOOZE: &str = concat!(
     waits!(SCHEDULED),
     "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    attempts = attempts - 1",
+    attempts = attempts - 1, failing_ms = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -210,7 +211,7 @@ impl Operation for Finish {
                     Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),
                     Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
                     Disposition::RetryAfter { delay, error } => {
-                        change(RETRY, &[error, &now_ms, &due(delay)])
+                        change(RETRY, &[error, &now_ms, &due(delay), &number(tx.now.monotonic_ms)])
                     }
                     Disposition::Snoozed { delay, reason } => {
                         change(SNOOZE, &[reason, &now_ms, &due(delay)])

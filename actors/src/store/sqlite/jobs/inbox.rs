@@ -19,7 +19,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::duplicates::note_duplicate;
-use crate::request::enqueue::UntypedEnqueue;
+use crate::request::chosen_ids::ChosenIds;
+use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 use crate::request::json::read_jobs;
 use crate::request::signal::{SignalError, read_signal};
 use crate::store::sqlite::columns::number;
@@ -76,9 +77,12 @@ impl Operation for Admit {
             let waited = inserted_ms.map_or(0, |ms| tx.now.unix_ms.saturating_sub(ms));
             let stored = match read_jobs(&text).or_else(|_| read_jobs(&with_booleans(&text))) {
                 // A row that the database refuses must not block the rows behind it.
-                Ok(jobs) => tx
-                    .in_savepoint(|| inbox.insert(&tx.earlier_by(waited), jobs).map(drop))?
-                    .map_err(|error| format!("the database refused it: {error}")),
+                Ok(jobs) => match check_ids(tx, &jobs)? {
+                    Ok(()) => tx
+                        .in_savepoint(|| inbox.insert(&tx.earlier_by(waited), jobs).map(drop))?
+                        .map_err(|error| format!("the database refused it: {error}")),
+                    Err(taken) => Err(taken.to_string()),
+                },
                 Err(error) => match read_signal(&text) {
                     Some(Ok(signal)) => {
                         let posted = infallible(signal.execute(&tx.earlier_by(waited))?)?;
@@ -96,6 +100,11 @@ impl Operation for Admit {
                 .execute([seq])?;
         }
     }
+}
+
+fn check_ids(tx: &Tx<'_>, jobs: &[UntypedEnqueue]) -> rusqlite::Result<Result<(), EnqueueError>> {
+    let ids: Vec<_> = jobs.iter().filter(|it| it.has_chosen_id()).map(|it| it.id).collect();
+    Ok(ChosenIds::of(jobs).compare(&super::lookup::identities(tx, &ids)?))
 }
 
 /// Replaces `1` and `0` with `true` and `false` in the boolean options of a row's jobs. SQLite has

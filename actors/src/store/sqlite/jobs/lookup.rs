@@ -1,13 +1,14 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
-use meshwork_protocol::id::JobId;
+use meshwork_protocol::id::{HandlerName, JobId, Tenant};
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{FinalCause, JobState};
 use meshwork_protocol::store::jobs::lookup::{failure, outcome};
-use meshwork_protocol::store::{JobRow, Lookup};
+use meshwork_protocol::store::{JobIdentity, JobRow, Lookup, ReadIdentities};
 use rusqlite::{OptionalExtension, Row};
 
 use super::duplicates::or_holder;
+use crate::store::sqlite::columns::name;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
@@ -59,4 +60,33 @@ pub(crate) fn progress(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Prog
 pub(crate) fn state(row: &Row<'_>, at: usize) -> rusqlite::Result<JobState> {
     let n: u8 = row.get(at)?;
     JobState::from_number(n).ok_or(rusqlite::Error::IntegralValueOutOfRange(at, n.into()))
+}
+
+const IDENTITY: &str = "
+    SELECT j.tenant, j.handler, iif(s.fresh_run > 1, j.first_arguments, j.arguments)
+    FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
+
+/// Returns the identities of those of `jobs` that exist.
+pub(super) fn identities(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<Vec<JobIdentity>> {
+    let (mut statement, mut found) = (tx.connection.prepare_cached(IDENTITY)?, Vec::new());
+    for &id in jobs {
+        let identity = statement.query_row([id.as_bytes()], |row| {
+            let (tenant, handler) = (name(row, 0, Tenant::new)?, name(row, 1, HandlerName::new)?);
+            Ok(JobIdentity { id, tenant, handler, arguments: row.get(2)? })
+        });
+        found.extend(identity.optional()?);
+    }
+    Ok(found)
+}
+
+impl Operation for ReadIdentities {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        identities(tx, &self.jobs).map(Ok)
+    }
 }

@@ -26,7 +26,7 @@ macro_rules! claimed_job {
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms,
                 coalesce(s.serial_key, s.deferred_key),
                 s.suspect, j.queue, j.trace, s.limit_key, s.has_steps,
-                s.debounce_key, s.debounce_max_ms, j.metadata ",
+                s.debounce_key, s.debounce_max_ms, j.metadata, s.failing_ms ",
             $from
         )
     };
@@ -62,11 +62,13 @@ pub(crate) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
     };
     let attempts: u32 = row.get(1)?;
     let due_ms = unsigned(row, 17)?;
+    let failing_ms: Option<i64> = row.get(31)?;
     Ok(ClaimedJob {
         spec: spec.into(),
         token: FencingToken(unsigned(row, 0)?),
         attempt: attempts.saturating_add(1),
         due_for: Duration::from_millis(tx.now.monotonic_ms.saturating_sub(due_ms)),
+        failing_for: Duration::from_millis(failing_ms.map_or(0, |ms| tx.now.monotonic_ms.saturating_sub(ms.unsigned_abs()))),
         started_in: None,
         is_suspect: row.get(23)?,
         permit: Permit::None,

@@ -15,7 +15,7 @@ use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 
 pub(crate) const HELD: &str = sql!("
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
-        s.attempts >= j.max_attempts, j.at_most_once, s.cancelled, s.is_message, s.suspect, s.strikes
+        s.attempts >= j.max_attempts, j.max_attempts = 1, s.cancelled, s.is_message, s.suspect, s.strikes
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
     WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 pub(crate) const REQUEUE: &str = "
@@ -41,14 +41,14 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
             let started = was_running.then(|| unsigned(row, 4)).transpose()?;
             let charges = Charges { crashes: row.get(2)?, lapses: row.get(5)? };
             let row_id = (row.get::<_, i64>(0)?, JobId::from_bytes(row.get(3)?));
-            let (is_last, at_most_once, is_cancelled) = (row.get(6)?, row.get(7)?, row.get(8)?);
+            let (is_last, runs_once, is_cancelled) = (row.get(6)?, row.get(7)?, row.get(8)?);
             let (is_message, is_suspect) = (row.get(9)?, row.get(10)?);
             let job = HeldJob {
                 started,
                 charges,
                 strikes: row.get(11)?,
                 is_last,
-                at_most_once,
+                runs_once,
                 is_cancelled,
                 is_message,
                 is_suspect,

@@ -50,6 +50,8 @@ CREATE TABLE jobs (
     queue TEXT,
     -- JSON.
     arguments TEXT NOT NULL,
+    -- The arguments with which a flow was enqueued, once it has continued with others.
+    first_arguments TEXT,
     -- The routing key.
     key TEXT,
     -- Higher values run first.
@@ -123,6 +125,8 @@ CREATE TABLE job_states (
     attempts INTEGER NOT NULL DEFAULT 0,
     crashes INTEGER NOT NULL DEFAULT 0,
     lapses INTEGER NOT NULL DEFAULT 0,
+    -- The monotonic time of the first failed attempt since the last snooze or manual retry.
+    failing_ms INTEGER,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes INTEGER NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.

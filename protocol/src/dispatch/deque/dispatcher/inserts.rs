@@ -252,6 +252,7 @@ fn entry(
         token,
         attempt: 1,
         due_for: Duration::ZERO,
+        failing_for: Duration::ZERO,
         started_in,
         is_suspect: false,
         permit,

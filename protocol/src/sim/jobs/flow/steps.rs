@@ -125,7 +125,7 @@ impl ScriptStep<'_> {
                 self.save(ChildKind::default(), &[]).await
             }
             (_, ScriptOp::Mistake) if job.token.0 < 4 => {
-                return Err(AttemptEnd::Panicked("a bug".into()));
+                return Err(AttemptEnd::panicked("a bug".into()));
             }
             (_, ScriptOp::Mistake) => self.save(ChildKind::default(), &[]).await,
             (_, ScriptOp::Work(ms)) => {
@@ -198,7 +198,7 @@ impl ScriptStep<'_> {
     /// unique to the attempt, so that a rerun of the step is detectable.
     async fn fail_twice(&self, max_attempts: u32) -> Result<(), StepFailure> {
         let Self { attempt, name, .. } = *self;
-        let rule = RetryRule { max_attempts, policy: RetryPolicy::default() };
+        let rule = RetryRule { max_attempts, period: Duration::MAX, policy: RetryPolicy::default() };
         let mut backoff = attempt.journal().backoff_left(attempt.now(), name);
         loop {
             if let Some(left) = backoff {
@@ -210,7 +210,7 @@ impl ScriptStep<'_> {
             }
             let message = format!("declined under {}", attempt.job.token.0);
             let failure = StepFailure { message, kind: FailureKind::Retry, delay_ms: Some(40) };
-            let next = attempt.journal().end_try(attempt.job.claim(), name, rule, failure);
+            let next = attempt.journal().end_try(attempt.job.claim(), name, rule, failure, 0);
             let (request, delay) = match next {
                 AfterTry::BackOff(request, delay) => (*request, delay),
                 AfterTry::Fail(failure) => return Err(failure),

@@ -67,7 +67,7 @@ fn failed(attempt: &FlowAttempt, end: AttemptEnd, policy: RetryPolicy) -> Attemp
     let blame = journal.blame(&end);
     match journal.disposition(&attempt.job, policy, &end) {
         Disposition::Dead(error) if journal.give_up(blame) => AttemptEnd::Halted(error),
-        _ => end,
+        _ => end.with_final_panic(),
     }
 }
 

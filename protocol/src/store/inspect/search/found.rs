@@ -68,7 +68,8 @@ pub struct FoundJob {
     pub waiting: Option<String>,
     /// The number of attempts started since the job was accepted or last retried by an operator.
     pub attempts: u32,
-    /// The maximum number of attempts, including the first.
+    /// The maximum number of attempts, including the first. It is `UNCOUNTED` if the job is retried for
+    /// a time instead.
     pub max_attempts: u32,
     /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,

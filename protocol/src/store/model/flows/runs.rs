@@ -20,7 +20,7 @@ impl TableRow {
     /// Makes an unfinished job due, and resets its attempts.
     fn restart(&mut self, now: StoreTime) {
         (self.state, self.due, self.owner) = (JobState::Scheduled, now.after(0), None);
-        (self.attempts, self.charges) = (0, Charges::default());
+        (self.attempts, self.failing_ms, self.charges) = (0, None, Charges::default());
         (self.is_suspect, self.is_parked) = (false, false);
         (self.error, self.progress, self.expires) = (None, None, None);
     }
@@ -90,6 +90,7 @@ impl Apply<Continue> for JobTable {
             row.restart(now);
             row.run += 1;
             (row.fresh_run, row.steps) = (row.run, StepList::default());
+            row.first_arguments.get_or_insert_with(|| row.spec.arguments.clone());
             Arc::make_mut(&mut row.spec).arguments = m.arguments.clone();
         });
         self.nudge_for(Some(seq));

@@ -107,6 +107,7 @@ impl JobTable {
                 row.finished_ms = now.unix_ms;
             }
             Disposition::RetryAfter { delay, error } => {
+                row.failing_ms.get_or_insert(now.monotonic_ms);
                 row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
                 row.expires = None;
@@ -122,6 +123,7 @@ impl JobTable {
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
             Disposition::Snoozed { delay, reason } => {
+                row.failing_ms = None;
                 row.wait(now, JobState::Scheduled);
                 if !row.is_cancelled {
                     row.error = Some(reason.clone());

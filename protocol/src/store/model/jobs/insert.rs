@@ -130,6 +130,8 @@ impl JobTable {
             is_key_deferred: false,
             is_parked,
             replaced_by: None,
+            failing_ms: None,
+            first_arguments: None,
             charges: Charges::default(),
             strikes: 0,
             is_suspect: false,

@@ -76,7 +76,7 @@ impl JobTable {
             row.due = if is_early { row.due } else { now.after(0) };
             row.owner = None;
             row.token = row.token.next();
-            row.attempts = 0;
+            (row.attempts, row.failing_ms) = (0, None);
             row.charges = Charges::default();
             row.is_suspect = false;
             row.error = None;

@@ -17,7 +17,7 @@ impl JobTable {
             charges: row.charges,
             strikes: row.strikes,
             is_last: row.attempts >= row.spec.max_attempts,
-            at_most_once: row.spec.terms.at_most_once,
+            runs_once: row.spec.runs_once(),
             is_cancelled: row.is_cancelled,
             is_message: row.spec.is_message(),
             is_suspect: row.is_suspect,

@@ -26,6 +26,8 @@ pub(crate) type SerialKey = (Tenant, Arc<str>);
 #[derive(Clone, Debug)]
 pub(crate) struct TableRow {
     pub(crate) spec: Arc<JobSpec>,
+    /// The arguments with which a flow was enqueued, once it has continued with others.
+    pub(crate) first_arguments: Option<Arc<str>>,
     /// The options in `spec` that are placeholders until a node first registers the handler and its
     /// defaults.
     pub(crate) inherits: Inherits,
@@ -40,6 +42,8 @@ pub(crate) struct TableRow {
     pub(crate) owner: Option<NodeId>,
     pub(crate) token: FencingToken,
     pub(crate) attempts: u32,
+    /// The monotonic time of the first failed attempt since the last snooze or manual retry.
+    pub(crate) failing_ms: Option<u64>,
     /// The sequence number of the job's start, which orders running jobs.
     pub(crate) started: u64,
     /// The wall-clock time of the latest start.
@@ -152,6 +156,7 @@ impl TableRow {
             token,
             attempt,
             due_for,
+            failing_for: Duration::from_millis(self.failing_ms.map_or(0, |ms| now.monotonic_ms.saturating_sub(ms))),
             started_in: None,
             is_suspect,
             has_steps: !self.output.is_empty()

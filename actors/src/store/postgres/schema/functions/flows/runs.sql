@@ -41,7 +41,10 @@ BEGIN
     IF it.withdraws <> '{}' THEN
         PERFORM meshwork.withdraw_steps(it.flow, it.token, it.withdraws);
     END IF;
-    UPDATE meshwork.jobs j SET arguments = it.payload WHERE j.id = it.flow;
+    UPDATE meshwork.jobs j SET arguments = it.payload, first_arguments = CASE
+        WHEN (SELECT coalesce(s.fresh_run, 1) = 1 FROM meshwork.job_states s WHERE s.id = it.flow) THEN j.arguments
+        ELSE j.first_arguments
+    END WHERE j.id = it.flow;
     UPDATE meshwork.job_states s SET run = it.run + 1, fresh_run = it.run + 1, has_steps = true
     WHERE s.id = it.flow RETURNING '"done"', CASE WHEN s.awaited THEN ARRAY[s.id] END INTO saved, followed;
     DELETE FROM meshwork.steps w WHERE w.job = it.flow;

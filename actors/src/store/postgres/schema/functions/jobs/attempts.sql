@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION meshwork.whole(s meshwork.job_states, j meshwork.jobs
 LANGUAGE sql STABLE AS $$
     SELECT record_send(ROW(
         s.id, s.token, s.attempts, s.state = {CLAIMED} AND s.started IS NOT NULL, greatest(steady_ms - s.due_ms, 0),
-        s.has_steps IS TRUE,
+        greatest(steady_ms - s.failing_ms, 0), s.has_steps IS TRUE,
         s.suspect, j.handler, j.arguments, j.key, j.tenant, j.priority, j.run_at_ms, j.delay_ms, j.max_attempts,
         j.pinned, j.origin, j.enqueued_ms, j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.at_most_once,
         s.unique_key, j.expires_at_ms, j.expires_after_ms, coalesce(s.serial_key, s.deferred_key), j.trace, j.debounce_key, j.debounce_max_ms,

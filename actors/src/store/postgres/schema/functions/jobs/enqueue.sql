@@ -117,7 +117,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
     debounce_key text DEFAULT NULL,
     debounce_for interval DEFAULT NULL,
     debounce_max interval DEFAULT NULL,
-    metadata jsonb DEFAULT NULL
+    metadata jsonb DEFAULT NULL,
+    checks_id boolean DEFAULT true
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET standard_conforming_strings = on AS $$
 #variable_conflict use_column
@@ -141,13 +142,16 @@ DECLARE
     inherited smallint;
     is_parked boolean;
 BEGIN
+    IF enqueue.at_most_once THEN
+        max_attempts := least(enqueue.max_attempts, 1);
+    END IF;
     IF enqueue.queue IS NULL OR enqueue.max_attempts IS NULL THEN
         defaults := meshwork.defaults_of(enqueue.handler);
         IF defaults.handler IS NULL THEN
             inherited := (enqueue.queue IS NULL)::integer + 2 * (enqueue.max_attempts IS NULL)::integer;
         END IF;
         queue := coalesce(enqueue.queue, defaults.queue, 'default');
-        max_attempts := coalesce(enqueue.max_attempts, defaults.max_attempts, 5);
+        max_attempts := coalesce(enqueue.max_attempts, defaults.max_attempts, {UNCOUNTED});
     END IF;
     problem := coalesce(
         meshwork.name_problem(enqueue.handler, enqueue.tenant, enqueue.queue, enqueue.node, coalesce(enqueue.origin, enqueue.node)),
@@ -184,6 +188,9 @@ BEGIN
     IF num_nonnulls(enqueue.id, enqueue.unique_key) > 0 AND meshwork.has_fixed_snapshot() THEN
         holder := meshwork.snapshot_conflict(job, enqueue.handler, enqueue.tenant, enqueue.unique_key);
         IF holder IS NOT NULL THEN
+            IF holder = enqueue.id AND enqueue.checks_id THEN
+                PERFORM meshwork.check_repeat(holder, enqueue.tenant, enqueue.handler, enqueue.arguments);
+            END IF;
             RETURN holder;
         END IF;
     END IF;
@@ -232,6 +239,9 @@ BEGIN
         EXIT WHEN FOUND;
         holder := meshwork.conflicting_job(job, enqueue.handler, enqueue.tenant, enqueue.unique_key);
         IF holder IS NOT NULL THEN
+            IF holder = enqueue.id AND enqueue.checks_id THEN
+                PERFORM meshwork.check_repeat(holder, enqueue.tenant, enqueue.handler, enqueue.arguments);
+            END IF;
             RETURN holder;
         ELSIF tries = 9 THEN
             RAISE serialization_failure USING MESSAGE = 'concurrent transactions keep taking the unique key; try again';

@@ -227,8 +227,7 @@ BEGIN
         delay => meshwork.json_interval(meshwork.json_duration(place, 'delay', job ->> 'delay')),
         expires_at => meshwork.json_time(place, 'expires_at', job ->> 'expires_at'),
         expires_in => meshwork.json_interval(meshwork.json_duration(place, 'expires_in', job ->> 'expires_in')),
-        max_attempts => CASE WHEN job -> 'at_most_once' = 'true' THEN 1
-            ELSE (job ->> 'max_attempts')::bigint END,
+        max_attempts => (job ->> 'max_attempts')::bigint,
         timeout_ms => meshwork.json_duration(place, 'timeout', job ->> 'timeout'),
         backoff_ms => meshwork.json_duration(place, 'backoff', job ->> 'backoff'),
         backoff_max_ms => meshwork.json_duration(place, 'backoff_max', job ->> 'backoff_max'),
@@ -239,7 +238,9 @@ BEGIN
         debounce_for => meshwork.json_interval(meshwork.json_duration(place, 'debounce_for', job ->> 'debounce_for')),
         debounce_max => meshwork.json_interval(meshwork.json_duration(place, 'debounce_max', job ->> 'debounce_max')),
         after_end => awaited, must_succeed => must_succeed,
-        traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate', metadata => job -> 'metadata'
+        traceparent => job ->> 'traceparent', tracestate => job ->> 'tracestate', metadata => job -> 'metadata',
+        -- Otherwise `id` is that of the job which holds the unique key.
+        checks_id => id = meshwork.json_id(place, 'id', job ->> 'id')
     );
 END $$;
 

@@ -88,3 +88,26 @@ BEGIN
     END LOOP;
     RETURN holders;
 END $$;
+
+-- Fails unless the job that has the id is the same job (`JobIdentity::check_repeats`).
+CREATE OR REPLACE FUNCTION meshwork.check_repeat(job uuid, of_tenant text, of_handler text, its_arguments text) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    difference text := (
+        SELECT CASE
+            WHEN j.tenant <> of_tenant THEN 'another tenant'
+            WHEN j.handler <> of_handler THEN 'another handler'
+            WHEN first.arguments = its_arguments OR first.arguments IS NULL THEN NULL
+            -- `jsonb` cannot hold a NUL.
+            WHEN strpos(first.arguments || its_arguments, '\u0000') > 0 THEN 'other arguments'
+            WHEN first.arguments::jsonb <> its_arguments::jsonb THEN 'other arguments'
+        END
+        FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = job,
+            LATERAL (SELECT CASE WHEN s.fresh_run > 1 THEN j.first_arguments ELSE j.arguments END) first(arguments)
+        WHERE j.id = job
+    );
+BEGIN
+    IF difference IS NOT NULL THEN
+        RAISE unique_violation USING MESSAGE = format('the id %s belongs to a job with %s; give each job an id of its own', job, difference);
+    END IF;
+END $$;
