@@ -2,6 +2,7 @@
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
+use meshwork_protocol::flow::bounds::REPLY_SUFFIX;
 use meshwork_protocol::flow::StepKind;
 use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, ChildKind};
 use serde::Serialize;
@@ -45,7 +46,7 @@ impl FlowContext {
     ) -> Result<J::Output, JobError> {
         let sent = self.start_child(&name, message).await?;
         let reply = FirstOf::new().outcome(&sent, Outcome::into_result);
-        self.wait(&format!("{} (reply)", name.as_ref()), Role::Reply, reply)
+        self.wait(&format!("{}{REPLY_SUFFIX}", name.as_ref()), Role::Reply, reply)
             .await?
             .map_err(JobError::permanent)
     }

@@ -97,7 +97,10 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
         let at_most_once = attempt.job.spec.terms.at_most_once;
         let (begins, begun) = oneshot::channel();
         let log = AttemptLog::current();
+        let threads = attempt.job.spec.terms.has_key().then(|| attempt.steps.threads.get_or_init(Arc::default));
+        let key_held = threads.map(|it| it.clone().try_read_owned());
         let run = self.threads.pool.run(tenant, weight, move || {
+            let _key_held = key_held;
             // Ignore the error, because the attempt may have been dropped in the meantime.
             let _ = begins.send(());
             attempt_log::CURRENT.sync_scope(log, || {

@@ -86,7 +86,8 @@ impl JobContext {
             1 => self.id(),
             run => self.id().child(&format!("\nrun {run}")),
         };
-        job.into_enqueue().with_derived_id(parent.child(name.as_ref())).descend_from(&self.0.job.spec)
+        let child = job.into_enqueue().with_derived_id(parent.child(name.as_ref()));
+        child.named_by(self.id(), self.fresh_run()).descend_from(&self.0.job.spec)
     }
 
     /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.

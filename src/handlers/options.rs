@@ -161,7 +161,8 @@ impl JobOptions {
     /// Sets the time limit for one attempt. Defaults to 15 minutes.
     ///
     /// An attempt that exceeds the limit counts as failed. An async handler is aborted at its next
-    /// `.await`. A blocking handler cannot be aborted, and keeps its thread and its job until it returns.
+    /// `.await`. A blocking handler cannot be aborted, so it keeps its thread until it returns. If its job has a
+    /// unique, serial, debounce or limit key, the attempt ends only then.
     #[must_use]
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.named.timeout = Some(Some(limit));

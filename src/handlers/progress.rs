@@ -130,9 +130,8 @@ impl JobContext {
     /// read the progress with [`Mesh::lookup`](crate::MeshHandle::lookup) or `meshwork jobs ID`.
     ///
     /// This call is cheap and does not wait for the store. Once per second, the node writes the latest
-    /// report of every handler in one batch. Reporting is best effort: a report is lost if that write
-    /// fails, and may be lost if the job finishes right after making it. An async handler's last report
-    /// before a flow's sleep or a snooze is written at once.
+    /// report of every handler in one batch. An attempt's last report is written before the
+    /// attempt ends. A report is lost if its write fails.
     ///
     /// # Examples
     ///
@@ -149,10 +148,10 @@ impl JobContext {
     pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
         if let Some(board) = self.0.extensions.get::<ProgressBoard>() {
             let (claim, progress) = (self.0.job.claim(), Progress::new(done, total, note.as_ref()));
+            let _ = self.0.steps.has_reported.set(());
             if let Some(live) = self.0.extensions.get::<Live>()
                 && !live.is_idle()
             {
-                let _ = self.0.steps.has_announced.set(());
                 board.report_and_announce(claim, progress, &live);
             } else {
                 board.report(claim, progress);

@@ -84,12 +84,7 @@ fn flush_after(
         if let Some(output) = cx.0.steps.output.get() {
             Box::pin(output.finish()).await;
         }
-        let keeps_progress = match end {
-            AttemptEnd::Succeeded(_) => false,
-            AttemptEnd::Snoozed { .. } => true,
-            _ => cx.is_flow(),
-        };
-        if keeps_progress && let Some(board) = cx.0.extensions.get::<ProgressBoard>() {
+        if cx.0.steps.has_reported.get().is_some() && let Some(board) = cx.0.extensions.get::<ProgressBoard>() {
             Box::pin(board.flush(cx.0.job.claim())).await;
         }
         end

@@ -279,6 +279,7 @@ impl HandlerRunner for WorkerRunner {
             }
             let report = |report: &PassProgress| {
                 if let Some(board) = attempt.extensions.get::<ProgressBoard>() {
+                    let _ = attempt.steps.has_reported.set(());
                     board.report(attempt.job.claim(), report.progress.clone());
                 }
             };

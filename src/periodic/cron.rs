@@ -125,7 +125,7 @@ impl Schedule {
             failed(format!("{}; the fields are {fields}", e.to_string().trim_end_matches('.')))
         })?;
         let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
-        let schedule = Self { expression, cron, zone: TimeZone::UTC, catch_up: CatchUp::Skip };
+        let schedule = Self { expression, cron, zone: TimeZone::UTC, catch_up: CatchUp::default() };
         match schedule.after(0) {
             Some(_) => Ok(schedule),
             None => Err(failed("the expression never matches any time".into())),
@@ -153,7 +153,7 @@ impl Schedule {
     }
 
     /// Sets what happens to ticks that were missed, for example because no node was running.
-    /// Defaults to [`CatchUp::Skip`].
+    /// Defaults to [`CatchUp::Latest`].
     ///
     /// # Errors
     ///

@@ -195,6 +195,9 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
         end = timed(limit, run) => end,
         () = cancelled_for(cancelled, grace) => AttemptEnd::Cancelled,
     };
+    if let Some(threads) = steps.threads.get() {
+        drop(Box::pin(threads.write()).await);
+    }
     // Flush the output before the outcome is reported, even after a timeout or a panic.
     if let Some(output) = steps.output.get() {
         Box::pin(output.finish()).await;

@@ -35,8 +35,11 @@ pub struct Steps {
     pub lossy_result: OnceLock<serde_json::Error>,
     /// The job's output, if this attempt or an earlier one has emitted an output item.
     pub output: OnceLock<Arc<AttemptOutput>>,
-    /// Set once the attempt has reported progress to the callers that follow the job.
-    pub has_announced: OnceLock<()>,
+    /// Set once the attempt has reported progress.
+    pub has_reported: OnceLock<()>,
+    /// Each thread that runs the handler of a job with a key holds a read lock. The attempt waits for
+    /// those threads, so that the key stays held until the work has ended.
+    pub threads: OnceLock<Arc<tokio::sync::RwLock<()>>>,
 }
 
 /// A flow's journal, and the runtime state that drives it.

@@ -191,6 +191,7 @@ pub struct UntypedEnqueue {
     /// See [`Enqueue::metadata`].
     pub metadata: Option<Metadata>,
     pub(super) given: GivenValues,
+    pub(super) named_by: Option<(JobId, u32)>,
 }
 
 impl<J: Job> Enqueue<J> {
@@ -530,6 +531,13 @@ impl<J: Job> Enqueue<J> {
         self.set(|request| (request.id, request.given.id) = (id, GivenId::Derived(id)))
     }
 
+    /// Makes the job a named child of `parent`, whose `run` enqueues it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn named_by(self, parent: JobId, run: u32) -> Self {
+        self.set(|request| request.named_by = Some((parent, run)))
+    }
+
     /// Adds a named string to the job's [`Metadata`], such as a request id or a locale.
     ///
     /// Handlers and middleware read the entry with `JobContext::metadata`. A job that a handler
@@ -689,6 +697,7 @@ impl UntypedEnqueue {
             debounce_for: None,
             debounce_max: None,
             metadata: None,
+            named_by: None,
         })
     }
 
@@ -717,6 +726,7 @@ impl UntypedEnqueue {
             trace: self.trace,
             metadata: self.metadata,
             after: (!self.after.is_empty()).then(|| self.after.into()),
+            named_by: self.named_by,
         };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
         JobSpec {

@@ -39,6 +39,7 @@ use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
@@ -380,6 +381,7 @@ store_handle! {
     dependants: CancelledDependants,
     bursts: ReadBursts,
     identities: ReadIdentities,
+    is_key_unwinding: IsKeyUnwinding,
     prune: Prune,
     shrink: Shrink,
     read_schedules: ReadSchedules,

@@ -22,6 +22,10 @@ pub const STEP_RESULTS_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a step's name, which leaves room for an id or a hash after a label.
 pub const STEP_NAME_BYTES_MAX: usize = 128;
 
+/// Follows a call's name in the name of the step that awaits its reply. It does not count towards
+/// [`STEP_NAME_BYTES_MAX`].
+pub const REPLY_SUFFIX: &str = " (reply)";
+
 /// How often a wait is polled while concurrent steps keep its job from being suspended.
 pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 

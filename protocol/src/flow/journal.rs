@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bounds::{NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
+use super::bounds::{NOTES_BYTES_MAX, REPLY_SUFFIX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
 use super::error::StepError;
 use super::failed_step::{FailedStep, FailedStepTracker};
@@ -291,7 +291,8 @@ impl Journal {
     /// Returns a [`StepError`] if the name is invalid.
     pub fn enter(&mut self, now: Instant, name: &str, kind: StepKind) -> Result<(), StepError> {
         self.failed_steps.note_progress();
-        if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+        let own = name.strip_suffix(REPLY_SUFFIX).unwrap_or(name);
+        if name.is_empty() || own.len() > STEP_NAME_BYTES_MAX || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
         }
         let failure = self.history.failures.get(name).and_then(|all| all.front());

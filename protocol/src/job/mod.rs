@@ -38,6 +38,10 @@ pub const RESULT_BYTES_MAX: usize = 1 << 20;
 /// The snooze reason that represents [`AttemptEnd::Continued`].
 pub const CONTINUING: &str = "continuing in a new run";
 
+/// The snooze reason of a flow that has not begun, because the previous flow of its unique key is still
+/// being undone.
+pub const AWAITING_KEY: &str = "the previous flow with its unique key is being compensated";
+
 const SCHEDULE_ORIGIN: &str = "(schedule)";
 
 /// Returns the placeholder node name that is stored as the `origin` of jobs that schedules enqueue.
@@ -172,6 +176,10 @@ pub struct Terms {
     /// This field is set only on a job that is about to be inserted. After that, the store tracks
     /// the prerequisites separately.
     pub after: Option<Arc<[Prerequisite]>>,
+    /// The job whose handler derived this job's id from a name, and that job's `fresh_run`. Retention
+    /// keeps this job while that run could enqueue it again. Set only on a job that is about to be
+    /// inserted.
+    pub named_by: Option<(JobId, u32)>,
 }
 
 /// The debounce options of a job. The job's [`due`](JobSpec::due) field must equal the value that
@@ -215,6 +223,11 @@ impl Terms {
     /// Returns `true` if other jobs of the same serial or debounce key wait while this job runs.
     pub fn is_exclusive(&self) -> bool {
         self.serial.is_some() || self.debounce.is_some()
+    }
+
+    /// Returns `true` if the job has a key that keeps other jobs from running beside it.
+    pub fn has_key(&self) -> bool {
+        self.is_exclusive() || self.unique.is_some() || self.limit.is_some()
     }
 
     /// Returns the jobs that this job waits for.
@@ -377,7 +390,7 @@ impl ClaimedJob {
             {
                 Disposition::Interrupted(error)
             }
-            Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once => {
+            Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once && reason != AWAITING_KEY => {
                 Disposition::Interrupted(reason)
             }
             disposition => disposition,

@@ -214,6 +214,7 @@ impl From<&JobSpec> for EnqueueOptions {
             serial,
             limit,
             debounce,
+            named_by: _,
             queue,
             inherits: _,
             trace,

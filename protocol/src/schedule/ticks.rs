@@ -41,9 +41,9 @@ pub trait Timetable {
 #[non_exhaustive]
 pub enum CatchUp {
     /// Skips missed ticks, and logs a warning.
-    #[default]
     Skip,
     /// Enqueues the most recent tick, however late it is, and skips the earlier ones.
+    #[default]
     Latest,
     /// Enqueues up to this many of the most recent ticks, oldest first, and skips the earlier ones.
     /// The bound must be from 1 to 1,000.

@@ -20,7 +20,7 @@ use crate::periodic::CatchUp;
                   here.",
     after_help = "Examples:\n  \
                   meshwork schedules --db jobs.db\n  \
-                  meshwork schedules add nightly '30 2 * * *' report --catch-up latest\n  \
+                  meshwork schedules add nightly '30 2 * * *' report --catch-up skip\n  \
                   meshwork schedules pause nightly\n  \
                   meshwork schedules trigger nightly"
 )]
@@ -72,7 +72,7 @@ pub(super) struct AddArgs {
     pub(super) zone: String,
 
     /// Which missed ticks to enqueue late: none (skip), the most recent one (latest), or up to N (all:N)
-    #[arg(long, value_name = "POLICY", default_value = "skip")]
+    #[arg(long, value_name = "POLICY", default_value_t)]
     pub(super) catch_up: CatchUp,
 
     #[command(flatten)]

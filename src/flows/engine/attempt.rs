@@ -1,11 +1,15 @@
 //! Loads a job's journal before its handler runs, and decides afterwards how the attempt ends.
 
+use std::time::Duration;
+
 use std::sync::Arc;
 
 use futures_util::future::{LocalBoxFuture, join_all};
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::notices::MailRouter;
+use meshwork_protocol::job::AWAITING_KEY;
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
@@ -29,6 +33,13 @@ pub(crate) fn layer(
 ) -> LocalBoxFuture<'static, AttemptEnd> {
     Box::pin(async move {
         let cx = JobContext(attempt);
+        if is_flow
+            && !cx.0.job.has_steps
+            && cx.0.job.spec.terms.unique.is_some()
+            && let Some(end) = Box::pin(await_key(&cx)).await
+        {
+            return end;
+        }
         if (is_flow || cx.0.job.has_steps)
             && let Some(end) = Box::pin(load(&cx, runner.version(), is_flow)).await
         {
@@ -36,10 +47,11 @@ pub(crate) fn layer(
         }
         let run = Guarded::new(async { runner.run(cx.0.clone()).await });
         let end = check_result(&cx, run.await.unwrap_or_else(AttemptEnd::panicked)).await;
-        if cx.0.steps.has_announced.get().is_some()
+        if cx.0.steps.has_reported.get().is_some()
             && let Some(board) = cx.0.extensions.get::<ProgressBoard>()
         {
             board.announce_last(cx.0.job.claim());
+            Box::pin(board.flush(cx.0.job.claim())).await;
         }
         match end {
             _ if cx.is_flow() => Box::pin(conclude(&cx, end, runner.retries().policy)).await,
@@ -49,6 +61,18 @@ pub(crate) fn layer(
             _ => end,
         }
     })
+}
+
+/// Postpones a new flow while the previous flow of its unique key is being undone.
+async fn await_key(cx: &JobContext) -> Option<AttemptEnd> {
+    let job = &cx.0.job.spec;
+    match StepStore::of_job(cx).ok()?.is_key_unwinding(job).await {
+        Ok(is_unwinding) => is_unwinding.then(|| {
+            let age = Duration::from_millis(now_ms(cx).saturating_sub(job.enqueued_ms));
+            AttemptEnd::Snoozed { reason: AWAITING_KEY.into(), delay: IsKeyUnwinding::check_delay(age) }
+        }),
+        Err(error) => Some(store_failure(cx, &format!("check the flow's unique key: {error}"))),
+    }
 }
 
 /// Reads the job's steps and output. Returns the attempt's outcome if the handler must not run.

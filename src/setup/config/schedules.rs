@@ -73,7 +73,7 @@ fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSet
     let missing = |key, example| (start, format!("`{key}` is missing; add {key} = \"{example}\""));
     let cron = text("cron").ok_or_else(|| missing("cron", "30 2 * * *"))?;
     text("handler").ok_or_else(|| missing("handler", "KIND"))?;
-    let catch_up = text("catch_up").unwrap_or("skip");
+    let catch_up = text("catch_up").unwrap_or("latest");
     let catch_up =
         catch_up.parse().map_err(|e| failed("catch_up", format!("`{catch_up}`: {e}")))?;
     let schedule = Schedule::cron(cron).map_err(|e| failed("cron", e.to_string()))?;

@@ -84,6 +84,7 @@ use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
@@ -422,7 +423,7 @@ tasks! {
     Leases, Write: SendHints;
     Jobs, Write: SwapParcels, ListSubscribers;
     // Like steps, an attempt's output is read on the connection that started the attempt.
-    Jobs, Write: ReadOutput;
+    Jobs, Write: ReadOutput, IsKeyUnwinding;
     Leases, Write: ReadOutputEnds, ReadRevisions, ReadVersions;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, DeclareLeaseEnd;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;

@@ -173,6 +173,7 @@ impl<'a> EncodedJob<'a> {
                 trace: fields.text()?.and_then(TraceContext::parse),
                 debounce: Debounce::stored(fields.text()?.map(Into::into), due, fields.number()?),
                 after: None,
+                named_by: None,
                 inherits: Default::default(),
                 queue: fields.text()?.map(QueueName::new).transpose()?,
                 limit: fields.text()?.map(Into::into),

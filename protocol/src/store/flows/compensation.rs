@@ -29,12 +29,37 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::family::CloseAction;
-use crate::id::JobId;
+use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{JobState, Prerequisite};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::insert::NewJob;
+use crate::store::request::Request;
+
+/// Reads whether a dead or cancelled flow with a unique key is still being undone. The next flow with
+/// that key waits until it is not.
+#[derive(Clone, Debug)]
+pub struct IsKeyUnwinding {
+    /// The handler of the flows.
+    pub handler: HandlerName,
+    /// Their tenant.
+    pub tenant: Tenant,
+    /// Their unique key.
+    pub key: Arc<str>,
+}
+
+impl IsKeyUnwinding {
+    /// Returns the time until the next check, for a flow that was accepted `age` ago.
+    pub fn check_delay(age: Duration) -> Duration {
+        (age / 10).clamp(Duration::from_millis(100), Duration::from_secs(60))
+    }
+}
+
+impl Request for IsKeyUnwinding {
+    type Response = bool;
+}
 
 /// A descendant's seq, or `None` if it was deleted, and its id.
 pub type Descendant<Seq> = (Option<Seq>, JobId);

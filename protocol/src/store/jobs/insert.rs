@@ -34,6 +34,7 @@ impl NewJob {
             && self.spec.due == crate::job::Due::AtOnce
             && terms.may_start_at_once()
             && !(terms.is_exclusive() || terms.limit.is_some() || terms.inherits.any())
+            && terms.named_by.is_none()
     }
 }
 

@@ -93,6 +93,10 @@ pub(in super::super) struct JobRow<'a> {
     expires_at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_after_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    named_by: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    named_run: Option<u32>,
 }
 
 impl<'a> JobRow<'a> {
@@ -133,6 +137,8 @@ impl<'a> JobRow<'a> {
             serial_key: terms.serial.as_deref(),
             limit_key: terms.limit.as_deref(),
             waits_for: None,
+            named_by: terms.named_by.map(|it| uuid(&it.0)),
+            named_run: terms.named_by.map(|it| it.1),
             inherits: terms.inherits.number(),
             debounce_key: terms.debounce.as_ref().map(|it| &*it.key),
             debounce_max_ms: terms.debounce.as_ref().and_then(|it| it.max_ms).map(saturated),

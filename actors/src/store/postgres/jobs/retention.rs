@@ -79,26 +79,40 @@ macro_rules! delete {
     SELECT id, finished_ms FROM old")
     };
 }
-/// Extends a SQL condition to exclude actor messages that succeeded recently, as `keeps_message`
-/// does.
-macro_rules! sparing_messages {
+/// Extends a SQL condition to exclude the jobs that retention keeps: actor messages that succeeded
+/// recently, as `keeps_message` does, and the jobs that a retry may need, as `Prune` describes.
+macro_rules! sparing {
     ($which:literal) => {
         concat!($which, " AND (s.is_message IS NOT TRUE OR $1 <> {SUCCEEDED}
             OR s.finished_ms + 0 <= (SELECT unix_ms - {MESSAGE_KEPT_MS} FROM meshwork.clock())
-                AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))")
+                AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))
+            AND NOT (s.named_by IS NOT NULL AND EXISTS (
+                SELECT FROM meshwork.job_states p
+                WHERE p.id = s.named_by AND p.state + 0 <> {SUCCEEDED} AND coalesce(p.fresh_run, 1) = s.named_run OFFSET 0
+            ))
+            AND NOT (s.awaited AND EXISTS (
+                SELECT FROM (SELECT job FROM meshwork.mail WHERE child = s.id OFFSET 0) m
+                JOIN meshwork.job_states p ON p.id = ANY (ARRAY[m.job]) WHERE p.state + 0 = {DEAD} OFFSET 0
+            ))
+            AND NOT (s.cause = {PREREQUISITE_FAILED} AND EXISTS (
+                SELECT FROM (SELECT other FROM meshwork.prerequisites WHERE job = s.id AND must_succeed OFFSET 0) e
+                JOIN meshwork.job_states p ON p.id = ANY (ARRAY[e.other])
+                WHERE p.state + 0 = {DEAD} OR p.cause = {PREREQUISITE_FAILED} OFFSET 0
+            ))
+            AND NOT ($1 = {DEAD} AND EXISTS (SELECT FROM meshwork.dead_undos d WHERE d.job = s.id OFFSET 0))")
     };
 }
 
 /// Deletes up to `$3` jobs that finished at or after `$4`, and at least `$2` ms ago as defined by
 /// `StoreTime::ended_ago`.
 const PRUNE: &str = delete!(
-    sparing_messages!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+    sparing!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())"),
     "ORDER BY s.finished_ms LIMIT $3"
 );
 /// Deletes the jobs listed in `$2` that finished at or before `$3`.
 const PRUNE_LISTED: &str = delete!(
-    sparing_messages!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3"),
+    sparing!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3"),
     ""
 );
 /// Deletes the jobs `$2`, however recently they finished.

@@ -182,6 +182,9 @@ CREATE TABLE meshwork.job_states (
     awaited boolean NOT NULL DEFAULT false,
     -- The id of the newer debounced job that runs in place of this one.
     replaced_by uuid,
+    -- The id of the job that enqueued this one as a named child, and that job's `fresh_run`.
+    named_by uuid,
+    named_run integer,
 
     -- Whether the job may have steps or output, and whether it has output. An attempt reads the journal only if
     -- `has_steps` is set.
@@ -222,6 +225,9 @@ CREATE INDEX expiring ON meshwork.job_states (expires_by, expires_ms)
 -- Enforces that at most one unfinished job has a given handler, tenant and unique key.
 CREATE UNIQUE INDEX unique_keys ON meshwork.job_states (unique_of, tenant, unique_key)
     WHERE unique_key IS NOT NULL AND state IN ({UNFINISHED});
+-- The dead and cancelled jobs of a unique key, whose compensations the next flow with that key waits for.
+CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key)
+    WHERE unique_key IS NOT NULL AND state IN ({DEAD}, {CANCELLED});
 -- The unfinished jobs of each serial key: the front job, and then the others in order.
 CREATE INDEX serial_keys ON meshwork.job_states (tenant, serial_key, (due_by & {BEHIND}), seq)
     WHERE serial_key IS NOT NULL AND state IN ({UNFINISHED});

@@ -1,5 +1,7 @@
 //! SQLite's rows for the rules of [compensation](meshwork_protocol::store::flows::compensation).
 
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
+use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::JobId;
@@ -215,5 +217,24 @@ impl CompensationRows for CompensationTx<'_> {
 
     fn remove_undoer(&mut self, seq: i64) -> rusqlite::Result<()> {
         self.0.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq]).map(drop)
+    }
+}
+
+const FAILED_WITH_KEY: &str = sql!("
+    SELECT s.seq, j.id FROM job_states s INDEXED BY meshwork_failed_keys CROSS JOIN jobs j ON j.seq = s.seq
+    WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (" DEAD ", " CANCELLED ") AND s.has_steps");
+
+impl Operation for IsKeyUnwinding {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut failed = tx.connection.prepare_cached(FAILED_WITH_KEY)?;
+        let key = (tx.handler(&self.handler)?, self.tenant.as_str(), &self.key);
+        for flow in failed.query_map(key, |row| <(i64, [u8; 16])>::try_from(row))? {
+            if tx.connection.prepare_cached(IS_UNWINDING)?.exists(flow?)? {
+                return Ok(Ok(true));
+            }
+        }
+        Ok(Ok(false))
     }
 }

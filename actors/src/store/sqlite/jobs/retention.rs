@@ -23,13 +23,31 @@ use crate::store::sqlite::file::pages::{can_shrink, has_spare_pages};
 use crate::store::sqlite::flows::family::hand_over;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// Selects old finished jobs, except prerequisites of unfinished jobs.
-pub(crate) const OLD: &str = sql!("
+/// The condition that a retry may still need a row of `job_states`, as `Prune` describes.
+macro_rules! is_needed_by_retry {
+    () => {
+        sql!("(
+            named_by IS NOT NULL AND EXISTS (
+                SELECT 1 FROM jobs j CROSS JOIN job_states p ON p.seq = j.seq
+                WHERE j.id = job_states.named_by AND p.state <> " SUCCEEDED " AND coalesce(p.fresh_run, 1) = job_states.named_run
+            ) OR EXISTS (
+                SELECT 1 FROM meshwork_mail m INDEXED BY meshwork_children CROSS JOIN job_states p ON p.seq = m.job
+                WHERE m.child = job_states.seq AND p.state = " DEAD "
+            ) OR cause = " PREREQUISITE_FAILED " AND EXISTS (
+                SELECT 1 FROM prerequisites e CROSS JOIN job_states p ON p.seq = e.awaited
+                WHERE e.job = job_states.seq AND e.must_succeed AND (p.state = " DEAD " OR p.cause = " PREREQUISITE_FAILED ")
+            ) OR state = " DEAD " AND EXISTS (SELECT 1 FROM meshwork_dead_undos d WHERE d.seq = job_states.seq)
+        )")
+    };
+}
+
+/// Selects old finished jobs, except prerequisites of unfinished jobs and those that a retry needs.
+pub(crate) const OLD: &str = concat!(sql!("
     SELECT finished_ms, seq FROM job_states INDEXED BY ended
     WHERE state = ?1 AND is_message = ?5 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
         WHERE p.awaited = job_states.seq AND w.state IN " UNFINISHED "
-    ) ORDER BY finished_ms LIMIT ?4");
+    ) AND NOT "), is_needed_by_retry!(), " ORDER BY finished_ms LIMIT ?4");
 
 /// Selects finished jobs: messages to actors if `$is_message` is 1, and all other jobs if it is 0.
 macro_rules! ended {
@@ -44,9 +62,9 @@ macro_rules! ended {
 }
 
 pub(crate) const ENDED: &str = concat!(ended!(0), " UNION ALL ", ended!(1), " ORDER BY 1, 5");
-const IS_OLD: &str = "
+const IS_OLD: &str = concat!("
     SELECT is_message, finished_ms FROM job_states
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3 AND NOT ", is_needed_by_retry!());
 const REMOVE: [&str; 4] = [
     // This table is usually empty, in which case `iif` avoids parsing the JSON list of seqs.
     "DELETE FROM meshwork_dead_undos WHERE seq IN (

@@ -105,6 +105,7 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
         debounce: debounce(row, 28)?,
         metadata: row.get_ref(30)?.as_str_or_null()?.and_then(Metadata::from_json),
         after: None,
+        named_by: None,
         inherits: Default::default(),
         queue: row
             .get_ref(24)?

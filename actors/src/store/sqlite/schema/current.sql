@@ -163,6 +163,9 @@ CREATE TABLE job_states (
     deadline_ms INTEGER,
     -- The id of the newer debounced job that runs in place of this one.
     replaced_by BLOB,
+    -- The id of the job that enqueued this one as a named child, and that job's `fresh_run`.
+    named_by BLOB,
+    named_run INTEGER,
 
     -- Whether the job may have steps, mail or output, and whether it has output. An attempt reads the journal only if
     -- `has_steps` is set.
@@ -195,6 +198,9 @@ CREATE INDEX expiring ON job_states (expires_by, expires_ms)
 -- Enforces that at most one unfinished job has a given handler, tenant and unique key.
 CREATE UNIQUE INDEX unique_keys ON job_states (unique_of, tenant, unique_key)
     WHERE unique_key IS NOT NULL AND state IN (0, 1, 2, 3, 5);
+-- The dead and cancelled jobs of a unique key, whose compensations the next flow with that key waits for.
+CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key)
+    WHERE unique_key IS NOT NULL AND state IN (6, 7);
 -- The unfinished jobs of each serial key: the front job, and then the others in order. The condition names no states,
 -- so that a change of state does not rewrite the entry.
 CREATE INDEX serial_keys ON job_states (tenant, serial_key, due_by & 2)

@@ -5,3 +5,6 @@
 
 ALTER TABLE job_states ADD COLUMN failing_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
+ALTER TABLE job_states ADD COLUMN named_by BLOB;
+ALTER TABLE job_states ADD COLUMN named_run INTEGER;
+CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);

@@ -11,6 +11,13 @@ use crate::store::request::Request;
 ///
 /// A prerequisite is kept until its dependants have finished. A succeeded message to an actor is
 /// kept for at least [`MESSAGE_KEPT`](crate::store::actors::bounds::MESSAGE_KEPT).
+///
+/// Retention never breaks a retry, so it also keeps:
+///
+/// - a [named child](crate::job::Terms::named_by), until its parent succeeds or begins a new run;
+/// - a child of a dead flow;
+/// - a job that was cancelled because of a dead prerequisite, directly or through others;
+/// - a dead compensation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {
     /// The state of the jobs to delete. Nothing is deleted if the state is not final.

@@ -21,13 +21,13 @@ use crate::store::nodes::recovery::Charges;
 /// busy.
 const UNFINISHED_MAX: usize = 1 << 20;
 
-/// Returns `spec` without its prerequisites, which is the form that the store returns.
-fn without_prerequisites(spec: &Arc<JobSpec>) -> Arc<JobSpec> {
-    if spec.terms.after.is_none() {
+/// Returns `spec` without its prerequisites and its parent, which is the form that the store returns.
+fn as_stored(spec: &Arc<JobSpec>) -> Arc<JobSpec> {
+    if spec.terms.after.is_none() && spec.terms.named_by.is_none() {
         return spec.clone();
     }
     let mut spec = JobSpec::clone(spec);
-    spec.terms.after = None;
+    (spec.terms.after, spec.terms.named_by) = (None, None);
     spec.into()
 }
 
@@ -108,7 +108,7 @@ impl JobTable {
             claim && job.start && job.spec.terms.may_start_at_once() && !job.spec.is_timer();
         self.starts += u64::from(start);
         let row = TableRow {
-            spec: without_prerequisites(&job.spec),
+            spec: as_stored(&job.spec),
             inherits,
             affinity: job.affinity.clone(),
             state: match (start, claim) {
@@ -132,6 +132,7 @@ impl JobTable {
             replaced_by: None,
             failing_ms: None,
             first_arguments: None,
+            named_by: job.spec.terms.named_by,
             charges: Charges::default(),
             strikes: 0,
             is_suspect: false,

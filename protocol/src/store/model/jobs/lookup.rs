@@ -1,5 +1,7 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
+use crate::job::JobState;
+use crate::store::flows::compensation::IsKeyUnwinding;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::identity::{JobIdentity, ReadIdentities};
@@ -21,5 +23,17 @@ impl Apply<ReadIdentities> for JobTable {
             JobIdentity { arguments: Some(arguments.clone()), ..JobIdentity::of(&row.spec) }
         });
         Ok(identities.collect())
+    }
+}
+
+impl Apply<IsKeyUnwinding> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &IsKeyUnwinding) -> StoreResult<bool> {
+        let mut rows = self.unwindings.flows().filter_map(|id| self.rows.get(self.seqs.get(id)?));
+        Ok(rows.any(|row| {
+            let spec = &row.spec;
+            matches!(row.state, JobState::Dead | JobState::Cancelled)
+                && (&spec.handler, &spec.tenant) == (&m.handler, &m.tenant)
+                && spec.terms.unique.as_ref() == Some(&m.key)
+        }))
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::{JobId, QueueName};
-use crate::job::JobState;
+use crate::job::{FinalCause, JobState};
 use crate::store::bounds::PRUNE_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -19,6 +19,24 @@ impl TableRow {
 }
 
 impl JobTable {
+    /// Returns `true` if a retry may still need the finished job, as [`Prune`] describes.
+    fn is_needed_by_retry(&self, seq: u64) -> bool {
+        let (row, find) = (&self.rows[&seq], |seq: &u64| self.rows.get(seq));
+        let is_named = row.named_by.is_some_and(|(parent, run)| {
+            let parent = self.seqs.get(&parent).and_then(find);
+            parent.is_some_and(|it| it.state != JobState::Succeeded && it.fresh_run == run)
+        });
+        let is_child = row.parent.and_then(|it| find(&it.0)).is_some_and(|it| it.state == JobState::Dead);
+        let has_failed = |it: &TableRow| it.cause == Some(FinalCause::PrerequisiteFailed);
+        let edges = self.edges.of.get(&seq).filter(|_| has_failed(row));
+        let required = edges.into_iter().flat_map(|it| it.edges.values()).filter(|it| it.must_succeed);
+        let is_dependant = required
+            .filter_map(|edge| find(&edge.job))
+            .any(|it| it.state == JobState::Dead || has_failed(it));
+        let is_owed = row.state == JobState::Dead && self.unwindings.died.contains(&seq);
+        is_named || is_child || is_dependant || is_owed
+    }
+
     /// Deletes a finished job or a timer.
     pub(crate) fn remove(&mut self, seq: u64) {
         if let Some(row) = self.take(seq) {
@@ -73,14 +91,14 @@ impl Apply<PruneListed> for JobTable {
         let jobs = m
             .jobs
             .iter()
-            .filter(|job| self.seqs.get(job).is_some_and(|seq| is_old(&self.rows[seq])));
+            .filter(|job| self.seqs.get(job).is_some_and(|seq| is_old(&self.rows[seq]) && !self.is_needed_by_retry(*seq)));
         self.apply(now, &Delete { jobs: jobs.copied().collect() })
     }
 }
 
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
-        let old = self.old(now, m.state, m.age, 0).filter(|seq| !self.rows[seq].is_kept(now));
+        let old = self.old(now, m.state, m.age, 0).filter(|seq| !self.rows[seq].is_kept(now) && !self.is_needed_by_retry(*seq));
         let old: Vec<u64> = old.take(m.max.min(PRUNE_MAX)).collect();
         old.iter().for_each(|seq| self.remove(*seq));
         Ok(old.len())

@@ -74,6 +74,11 @@ impl Unwindings {
         self.awaited.entry(job).or_default().insert((nth, flow));
     }
 
+    /// Iterates over the flows that have undo waits.
+    pub(crate) fn flows(&self) -> impl Iterator<Item = &JobId> {
+        self.waits.keys()
+    }
+
     pub(crate) fn has_waits(&self, flow: &JobId) -> bool {
         self.waits.contains_key(flow)
     }

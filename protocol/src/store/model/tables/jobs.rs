@@ -28,6 +28,8 @@ pub(crate) struct TableRow {
     pub(crate) spec: Arc<JobSpec>,
     /// The arguments with which a flow was enqueued, once it has continued with others.
     pub(crate) first_arguments: Option<Arc<str>>,
+    /// See [`Terms::named_by`](crate::job::Terms::named_by).
+    pub(crate) named_by: Option<(JobId, u32)>,
     /// The options in `spec` that are placeholders until a node first registers the handler and its
     /// defaults.
     pub(crate) inherits: Inherits,

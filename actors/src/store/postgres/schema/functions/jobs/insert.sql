@@ -70,7 +70,7 @@ BEGIN
             max_attempts bigint, pinned boolean, origin text, enqueued_ms bigint, backoff_ms bigint,
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
             expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
-            debounce_key text, debounce_max_ms bigint, inherits smallint, metadata text,
+            debounce_key text, debounce_max_ms bigint, inherits smallint, metadata text, named_by uuid, named_run integer,
             awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text
         ), unnest(all_arguments)) WITH ORDINALITY u
         WHERE me.is_live OR u.needs_lease IS NULL
@@ -78,7 +78,8 @@ BEGIN
     states AS (
         INSERT INTO meshwork.job_states AS s (
             id, has_key, is_message, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
-            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms, started_ms
+            attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms, started_ms,
+            named_by, named_run
         )
         SELECT u.id, u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, first_stamp + u.ordinality, u.inherits,
             coalesce(
@@ -102,7 +103,7 @@ BEGIN
             coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
             CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
             u.awaited IS NOT NULL, u.limit_key, CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END,
-            CASE WHEN mine.is_claimed THEN me.unix_ms END
+            CASE WHEN mine.is_claimed THEN me.unix_ms END, u.named_by, u.named_run
         FROM u,
             LATERAL (SELECT u.serial_key IS NOT NULL AND it.are_in_front[u.ordinality] IS NOT TRUE AS is_behind) serial,
             LATERAL (
