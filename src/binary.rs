@@ -89,6 +89,7 @@ fn run(command: Command) -> ExitCode {
         Command::Demo(args) => demo::run(&args),
         Command::Doctor(args) => cli::doctor::run(&args),
         Command::Migrate(args) => cli::migrate::run(&args),
+        Command::Restore(args) => cli::restore::run(&args),
         Command::Runbook(args) => cli::manuals::runbook(&args),
         Command::Completions(args) => cli::manuals::completions(&args),
         Command::Man(args) => cli::manuals::man(&args),

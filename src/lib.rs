@@ -24,7 +24,7 @@
 //!
 //! #[actix::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let mesh = Mesh::builder("worker-1").job(add).start().await?;
+//!     let mesh = Mesh::builder("worker-1").store(meshwork::Store::memory()).job(add).start().await?;
 //!     let ticket = mesh.enqueue(Add(2, 3)).await?;
 //!     assert_eq!(mesh.outcome(&ticket).await?, Outcome::Succeeded(5));
 //!     mesh.shutdown(std::time::Duration::from_secs(5)).await;

@@ -53,7 +53,7 @@ use crate::handlers::error::JobError;
 /// }
 ///
 /// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let mesh = Mesh::builder("bank").actor::<Account, Deposit>().start().await?;
+/// let mesh = Mesh::builder("bank").store(meshwork::Store::memory()).actor::<Account, Deposit>().start().await?;
 /// assert_eq!(mesh.call(Account::message("ada", &Deposit(500))).await?, 500);
 /// # Ok(()) }
 /// ```

@@ -8,8 +8,8 @@ use meshwork_protocol::durable::inspect::{
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::store::StoreError;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};

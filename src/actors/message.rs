@@ -5,17 +5,17 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::durable::turn_runner::TURN_DATA;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
+use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::durable::TurnData;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 
 use super::actor::{DurableContext, Handles};
 use super::codec::{erase, recover};
-use crate::handlers::error::JobError;
 use crate::handlers::context::{JobContext, arguments, checked_end_of};
+use crate::handlers::error::JobError;
 use crate::handlers::options::JobOptions;
 
 pub(crate) struct MessageRunner<A, M>(

@@ -36,7 +36,7 @@
 //! }
 //!
 //! # async fn count() -> Result<(), Box<dyn std::error::Error>> {
-//! let mesh = Mesh::builder("web-1").actor::<Counter, Add>().start().await?;
+//! let mesh = Mesh::builder("web-1").store(meshwork::Store::memory()).actor::<Counter, Add>().start().await?;
 //! assert_eq!(mesh.call(Counter::message("visits", &Add(1))).await?, 1);
 //! # Ok(())
 //! # }

@@ -86,6 +86,7 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     Doctor(DoctorArgs),
     Migrate(MigrateArgs),
+    Restore(RestoreArgs),
     Keygen(KeygenArgs),
     Reload(ReloadArgs),
     Enqueue(EnqueueArgs),
@@ -470,17 +471,36 @@ pub(crate) struct DoctorArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
+    about = "Replace a SQLite database with its backup",
+    long_about = "Replaces the whole SQLite file with a backup, including any tables of your own. Stop \
+                  every process that uses the file first. Nothing is changed unless the backup is a \
+                  meshwork store.\n\n\
+                  Jobs that finished after the backup would run again, so a store with unfinished \
+                  jobs is paused until `meshwork resume --restored`.",
+    after_help = "Examples:\n  \
+                  meshwork restore copy.db --db jobs.db"
+)]
+pub(crate) struct RestoreArgs {
+    /// Path of the backup
+    pub(crate) backup: PathBuf,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
     about = "Create or upgrade the database's tables",
     long_about = "Creates the tables, or upgrades them to the schema version of this program. A \
                   node does the same when it starts, unless its setting auto_migrate is off. The \
                   command changes nothing if the tables are up to date, except that it rewrites a \
                   SQLite file that cannot shrink yet, if no node has the file open.\n\n\
                   With --print, it writes the SQL for PostgreSQL to stdout instead, without \
-                  connecting. Only the `schema` parameter of --db matters then.",
+                  connecting. That SQL fits an empty database and every older version. Only the \
+                  `schema` parameter of --db matters then.",
     after_help = "Examples:\n  \
                   meshwork migrate --db postgres://owner@db/app\n  \
-                  meshwork migrate --print >install.sql\n  \
-                  meshwork migrate --print --from 1 >upgrade.sql"
+                  meshwork migrate --print >meshwork.sql"
 )]
 pub(crate) struct MigrateArgs {
     /// Print the SQL instead of running it (PostgreSQL only)
@@ -494,16 +514,6 @@ pub(crate) struct MigrateArgs {
     /// Create the tables beside an application's own, with names that start with meshwork_ (SQLite only)
     #[arg(long, conflicts_with = "print")]
     pub(crate) shared_file: bool,
-
-    /// Print only the migrations that follow this schema version
-    #[arg(
-        long,
-        value_name = "VERSION",
-        default_value_t = 0,
-        requires = "print",
-        allow_negative_numbers = true
-    )]
-    pub(crate) from: u16,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

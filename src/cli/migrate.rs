@@ -51,9 +51,9 @@ pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
 
 fn print(schema: &str, args: &MigrateArgs) -> Result<(), String> {
     let script = if args.in_transaction { migration_sql_in_transaction } else { migration_sql };
-    let mut sql = script(schema, args.from.into());
+    let mut sql = script(schema);
     if args.store.json {
-        sql = format!("{}\n", json!({ "schema": schema, "from": args.from, "sql": sql }));
+        sql = format!("{}\n", json!({ "schema": schema, "sql": sql }));
     }
     text::print(sql.as_bytes()).map(drop)
 }

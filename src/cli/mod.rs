@@ -20,6 +20,7 @@ pub(crate) mod passes;
 pub(crate) mod plot;
 pub(crate) mod process_group;
 pub(crate) mod reload;
+pub(crate) mod restore;
 pub(crate) mod run_settings;
 pub(crate) mod schedules;
 pub(crate) mod settings;

@@ -165,7 +165,9 @@ fn outcome<T: Serialize + DeserializeOwned>(value: &RawValue) -> Result<Outcome<
     Outcome::decode(recorded, decode_whole).map_err(|e| e.to_string())
 }
 
-fn outcomes<T: Serialize + DeserializeOwned>(values: &[&RawValue]) -> Result<Vec<Outcome<T>>, String> {
+fn outcomes<T: Serialize + DeserializeOwned>(
+    values: &[&RawValue],
+) -> Result<Vec<Outcome<T>>, String> {
     values.iter().copied().map(outcome).collect()
 }
 

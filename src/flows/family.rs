@@ -2,8 +2,8 @@
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
-use meshwork_protocol::flow::bounds::REPLY_SUFFIX;
 use meshwork_protocol::flow::StepKind;
+use meshwork_protocol::flow::bounds::REPLY_SUFFIX;
 use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, ChildKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

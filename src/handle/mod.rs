@@ -12,11 +12,11 @@ pub(crate) mod withdraw;
 use std::fmt;
 use std::sync::Arc;
 
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::runtime::work::current_job;
 use meshwork_protocol::job::JobSpec;
-use meshwork_actors::live::handle::Live;
 
 use self::backend::Backend;
 

@@ -138,7 +138,12 @@ async fn watch(store: StoreHandle, mut arrivals: mpsc::UnboundedReceiver<Arrival
 }
 
 /// Returns the error with which `call` ends, if any. `found` was read after `began`.
-fn check(call: &mut WatchedCall, found: &Obstacles, began: Instant, skipped: &[JobId]) -> Option<CallError> {
+fn check(
+    call: &mut WatchedCall,
+    found: &Obstacles,
+    began: Instant,
+    skipped: &[JobId],
+) -> Option<CallError> {
     let next = *found.next.get(&call.job)?;
     if let Some(stall) = found.stalls.get(&next).filter(|_| call.is_message) {
         let since = *call.stalled_since.get_or_insert(Clock.now());

@@ -12,7 +12,7 @@ use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::work::WORK;
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 use tokio::sync::oneshot;
 
 use super::context::{DataType, JobContext, arguments, checked_end_of};
@@ -97,7 +97,12 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
         let at_most_once = attempt.job.spec.terms.at_most_once;
         let (begins, begun) = oneshot::channel();
         let log = AttemptLog::current();
-        let threads = attempt.job.spec.terms.has_key().then(|| attempt.steps.threads.get_or_init(Arc::default));
+        let threads = attempt
+            .job
+            .spec
+            .terms
+            .has_key()
+            .then(|| attempt.steps.threads.get_or_init(Arc::default));
         let key_held = threads.map(|it| it.clone().try_read_owned());
         let run = self.threads.pool.run(tenant, weight, move || {
             let _key_held = key_held;

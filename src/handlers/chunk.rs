@@ -17,7 +17,7 @@ use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::dispatch::executor::ChunkPosition;
-use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, Claim, HandlerRetries, JobSpec};
 use meshwork_protocol::sort::OrderBy;
 use tokio::sync::{mpsc, oneshot};
 

@@ -86,8 +86,14 @@ impl Enqueuer {
         let is_chosen = request.has_chosen_id();
         let (affinity, spec) = self.place(request);
         // If another job holds the unique key, this returns that job's id.
-        let id = meshwork_actors::store::postgres::insert(client, &self.schema, &affinity, &spec, is_chosen)
-            .await?;
+        let id = meshwork_actors::store::postgres::insert(
+            client,
+            &self.schema,
+            &affinity,
+            &spec,
+            is_chosen,
+        )
+        .await?;
         Ok(Ticket::of_request(spec.id, id))
     }
 

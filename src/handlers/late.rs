@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::runner::{Attempt, Extensions, HandlerRunner};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 use tokio::sync::watch;
 
 use super::not_started::not_started;

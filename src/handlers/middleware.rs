@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 
 use super::context::JobContext;
 use super::error::JobError;

@@ -60,6 +60,7 @@ pub(crate) mod store;
 pub(crate) mod transaction;
 
 pub use meshwork_actors::jobs::hooks::AttemptResult;
+pub use meshwork_actors::runtime::work::is_in_handler;
 pub use meshwork_protocol::job::RetryPolicy;
 pub use meshwork_protocol::job::handlers::TooManyHandlers;
 

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::job::retries::{RETRY_PERIOD_DEFAULT, UNCOUNTED};
 use meshwork_protocol::dispatch::executor::ChunkRule;
 use meshwork_protocol::fair::{Limits, Rate};
-use meshwork_protocol::job::{JobSpec, HandlerRetries, RetryPolicy};
+use meshwork_protocol::job::retries::{RETRY_PERIOD_DEFAULT, UNCOUNTED};
+use meshwork_protocol::job::{HandlerRetries, JobSpec, RetryPolicy};
 
 /// The retry, timeout, concurrency and rate settings for one job type.
 ///
@@ -80,7 +80,10 @@ impl Default for JobOptions {
             named: AttemptOptions::default(),
             defaults: AttemptDefaults {
                 timeout: TIMEOUT_DEFAULT,
-                retries: HandlerRetries { policy: RetryPolicy::default(), period: Some(RETRY_PERIOD_DEFAULT) },
+                retries: HandlerRetries {
+                    policy: RetryPolicy::default(),
+                    period: Some(RETRY_PERIOD_DEFAULT),
+                },
             },
             backoff_by: None,
             limits: Limits::default(),
@@ -251,13 +254,19 @@ impl JobOptions {
 
     pub(crate) fn retries(&self) -> HandlerRetries {
         let HandlerRetries { policy, period } = self.defaults.retries;
-        HandlerRetries { policy: self.named.policy.unwrap_or(policy), period: self.named.period.or(period) }
+        HandlerRetries {
+            policy: self.named.policy.unwrap_or(policy),
+            period: self.named.period.or(period),
+        }
     }
 
     /// Gives the options that were not set the defaults for an actor's messages. A failing message
     /// blocks its actor, so it is retried soon, and never skipped.
     pub(crate) fn for_messages(mut self) -> Self {
-        let policy = RetryPolicy { backoff: Duration::from_millis(50), backoff_max: Duration::from_secs(10) };
+        let policy = RetryPolicy {
+            backoff: Duration::from_millis(50),
+            backoff_max: Duration::from_secs(10),
+        };
         let retries = HandlerRetries { policy, period: None };
         self.defaults = AttemptDefaults { timeout: Duration::from_secs(30), retries };
         self

@@ -18,7 +18,7 @@ use meshwork_protocol::dispatch::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, HandlerRetries, JobSpec};
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk, may_follow,

@@ -6,11 +6,11 @@ use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::{StoreHandle, StoreRecipient, StoreRequest};
-use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::ClaimedJob;
+use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::{Continue, Continued, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::{SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult};
@@ -107,8 +107,11 @@ impl StepStore {
 
     /// Returns `true` if an earlier flow with the unique key of `job` is still being undone.
     pub(crate) async fn is_key_unwinding(&self, job: &JobSpec) -> StoreResult<bool> {
-        let (Self::Node(store), Some(key)) = (self, job.terms.unique.clone()) else { return Ok(false) };
-        let request = IsKeyUnwinding { handler: job.handler.clone(), tenant: job.tenant.clone(), key };
+        let (Self::Node(store), Some(key)) = (self, job.terms.unique.clone()) else {
+            return Ok(false);
+        };
+        let request =
+            IsKeyUnwinding { handler: job.handler.clone(), tenant: job.tenant.clone(), key };
         call_for_tenant(&store.is_key_unwinding, Some(&job.tenant), request).await
     }
 

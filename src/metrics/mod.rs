@@ -18,7 +18,7 @@
 //! use meshwork::metrics::prometheus_client::{encoding::text, registry::Registry};
 //!
 //! # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let mesh = meshwork::Mesh::builder("worker-1").start().await?;
+//! let mesh = meshwork::Mesh::builder("worker-1").store(meshwork::Store::memory()).start().await?;
 //! let mut registry = Registry::default();
 //! meshwork::metrics::register(&mut registry, [mesh]);
 //!

@@ -98,7 +98,7 @@ impl Mesh {
     /// The name must be unique in the mesh and consist of 1 to 64 bytes of visible text without
     /// spaces. It is validated when the node starts.
     ///
-    /// The node keeps its jobs in memory unless it gets a [`store`](MeshBuilder::store). For the
+    /// The node starts only once it has a [`store`](MeshBuilder::store), which the settings may name. For the
     /// replicas of a service, prefer [`Mesh::on`].
     pub fn builder(id: impl AsRef<str>) -> MeshBuilder {
         MeshBuilder::new(id.as_ref())
@@ -161,7 +161,7 @@ impl MeshBuilder {
     /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
     /// # async fn resize(_: Resize) -> Result<u64, JobError> { Ok(0) }
     /// # async fn example() -> Result<(), StartError> {
-    /// let mesh = Mesh::builder("worker-1").slots(16).job(resize).start().await?;
+    /// let mesh = Mesh::on(Store::memory()).slots(16).job(resize).start().await?;
     /// println!("other nodes can join at {}", mesh.gossip_addr());
     /// # Ok(()) }
     /// ```
@@ -186,13 +186,15 @@ impl MeshBuilder {
         }
         let (own, status_socket) = (Arc::<OwnMesh>::default(), self.status_socket.take());
         self.program.data.insert(TypeId::of::<OwnMesh>(), own.clone());
+        #[cfg(feature = "periodic")]
+        let is_under_test = self.program.is_under_test;
         let (started, runners) = start_actors(self.config, self.program).await?;
         let has_seeds = started.seeds > 0;
         let mesh = own.0.get_or_init(|| Mesh::new(started)).clone();
         #[cfg(feature = "periodic")]
         let has_periodic = !periodic.is_empty();
         #[cfg(feature = "periodic")]
-        mesh.start_scheduler(periodic);
+        mesh.start_scheduler(periodic, is_under_test);
         // Shut the node down if this future is dropped, because the caller would have no handle
         // with which to stop it.
         let given_up = ShutdownOnDrop(Some(mesh.clone()));
@@ -314,7 +316,7 @@ mod tests {
     #[test]
     fn own_thread_start_test_mesh_start_and_client_connect_are_send() {
         fn assert_send(_: impl Send) {}
-        assert_send(Mesh::builder("a").start_on_own_thread());
+        assert_send(Mesh::builder("a").store(crate::Store::memory()).start_on_own_thread());
         assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));
         assert_send(crate::Client::connect(Store::memory()));
     }

@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::flow::{Fault, FlowStop};
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 
 use crate::flows::context::FLOW;
 #[cfg(feature = "postgres-no-provider")]
@@ -84,7 +84,9 @@ fn flush_after(
         if let Some(output) = cx.0.steps.output.get() {
             Box::pin(output.finish()).await;
         }
-        if cx.0.steps.has_reported.get().is_some() && let Some(board) = cx.0.extensions.get::<ProgressBoard>() {
+        if cx.0.steps.has_reported.get().is_some()
+            && let Some(board) = cx.0.extensions.get::<ProgressBoard>()
+        {
             Box::pin(board.flush(cx.0.job.claim())).await;
         }
         end

@@ -24,10 +24,10 @@ use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, Register
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::traces;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::trace::TraceContext;
-use meshwork_protocol::job::{AttemptEnd, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
 use serde::{Deserialize, Serialize};

@@ -31,6 +31,8 @@ pub(crate) struct SchedulerContext {
     pub(crate) members: Arc<ArcSwap<MemberTable>>,
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
     pub(crate) registered: HandlerSet,
+    /// Whether the scheduler sweeps only on request, as under a `TestMesh`.
+    pub(crate) is_manual: bool,
 }
 
 struct SweepRequest {
@@ -80,7 +82,7 @@ impl SchedulerHandle {
 
 async fn run(
     mut scheduler: Scheduler<NodeProgram>,
-    SchedulerContext { store, members, ring, .. }: &SchedulerContext,
+    SchedulerContext { store, members, ring, is_manual, .. }: &SchedulerContext,
     mut requests: mpsc::Receiver<SweepRequest>,
 ) {
     let started = Instant::now();
@@ -117,8 +119,9 @@ async fn run(
         }
         let wake = scheduler.poll_timeout().expect("every request of the sweep has its response");
         tokio::select! {
-            () = sleep(wake.saturating_since(now())) => {}
+            () = sleep(wake.saturating_since(now())), if !is_manual => {}
             1.. = requests.recv_many(&mut waiting, REQUESTS_MAX) => {}
+            else => return,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
-use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
+use meshwork_actors::request::enqueue::{Enqueue, Job, UntypedEnqueue};
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
 use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};

@@ -64,6 +64,13 @@ impl TestDriver {
         !self.is_on_database || self.ask(next).await.due_in != Some(Duration::ZERO)
     }
 
+    /// Enqueues the ticks of schedules that the store's clock has passed.
+    #[cfg_attr(not(feature = "periodic"), allow(clippy::unused_async, reason = "nothing ticks"))]
+    pub(super) async fn enqueue_ticks(&self) {
+        #[cfg(feature = "periodic")]
+        self.mesh.sweep_schedules(None).await;
+    }
+
     /// Claims the next due job, including any that the test has committed through SQL.
     async fn claim(&self, excluded: &ExcludedHandlers) -> Option<ClaimedJob> {
         let handlers = excluded.clone();
@@ -84,6 +91,7 @@ impl TestDriver {
     pub(super) fn drain(&self) -> LocalBoxFuture<'_, Dispositions> {
         Box::pin(async move {
             let mut ends = Dispositions::new();
+            self.enqueue_ticks().await;
             while self.run_next(&ExcludedHandlers::new(), &mut ends).await {}
             ends
         })
@@ -97,6 +105,7 @@ impl TestDriver {
     ) -> LocalBoxFuture<'_, Dispositions> {
         Box::pin(async move {
             let (mut ends, none) = (Dispositions::new(), ExcludedHandlers::new());
+            self.enqueue_ticks().await;
             while ended.try_recv() == Err(TryRecvError::Empty) {
                 if let Ok(job) = calls.try_recv() {
                     self.answer(job, &none, &mut ends).await;

@@ -81,7 +81,7 @@ impl Default for Link {
 ///
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 /// let links = LinkTable::default();
-/// let a = Mesh::builder("a").start().await?;
+/// let a = Mesh::builder("a").store(meshwork::Store::memory()).start().await?;
 /// let b = Mesh::builder("b").seed(a.gossip_addr().to_string()).links(Arc::new(links.clone()));
 /// let b = b.start().await?;
 /// // Drop all gossip traffic from b to a.

@@ -48,7 +48,9 @@ use crate::testing::runtime::{block_on, like_a_node};
 ///   pass a database to [`start_on`](Self::start_on).
 /// - Jobs that run in worker processes can be enqueued, but never run. The same holds for jobs that
 ///   take a `PgTransaction`, except on PostgreSQL.
-/// - Periodic jobs, hooks, rate limits and concurrency limits are ignored.
+/// - Schedules enqueue their ticks when you drain or list jobs. If the clock has passed several ticks
+///   by then, the schedule's catch-up policy applies.
+/// - Hooks, rate limits and concurrency limits are ignored.
 /// - A running handler is not notified if its job is cancelled.
 ///
 /// Methods that access the store panic if the node has been shut down.
@@ -324,6 +326,7 @@ impl TestMesh {
     /// # Panics
     /// Panics if the arguments of one of these jobs cannot be deserialized as `J`.
     pub async fn enqueued<J: Job>(&self) -> Vec<Enqueued<J>> {
+        self.driver.enqueue_ticks().await;
         let mut query = JobQuery::default();
         query.statuses = JobStatus::ALL.into_iter().filter(|status| !status.is_final()).collect();
         (query.handler, query.newest_first) = (J::NAME.parse().ok(), true);

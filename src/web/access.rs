@@ -89,7 +89,8 @@ pub enum WebError {
 /// | Request | [`local`](Self::local) | [`token`](Self::token) | [`login`](Self::login) |
 /// |---|---|---|---|
 /// | `/healthz`, `/readyz` | anyone | anyone | anyone |
-/// | viewing data, `/metrics` | clients on this machine | requires the token | any [`User`] |
+/// | `/metrics` | clients on this machine | requires the token | any [`User`] |
+/// | viewing data | requires the generated token | requires the token | any [`User`] |
 /// | making changes | requires the generated token | requires the token | a [`Role::Operator`] |
 ///
 /// Each policy can also accept a [read-only token](Self::read_token). Clients send a token in the header
@@ -130,12 +131,10 @@ struct WrongTokens {
 }
 
 impl Access {
-    /// Returns a policy that lets every user of this machine view the dashboard, including job
-    /// arguments.
+    /// Returns a policy with a random token, for a server on a loopback address.
     ///
-    /// Making changes requires a randomly generated token; see [`fragment`](Self::fragment). Do not use
-    /// this policy behind a reverse proxy on the same machine, because proxied requests may appear to be
-    /// local.
+    /// Viewing and making changes both require the token, so print a link with its
+    /// [`fragment`](Self::fragment). Clients on this machine may read `/metrics` without it.
     pub fn local() -> Self {
         Self::new(format!("{:032x}", u128::from_le_bytes(*random())), true)
     }
@@ -229,8 +228,8 @@ impl Access {
 
     /// Accepts the users of your application's [login](Self::login) in addition to this policy's tokens.
     ///
-    /// The hook is called first, and tokens are checked if it admits nobody. A [`local`](Self::local)
-    /// policy stops admitting anonymous clients of this machine.
+    /// The hook is called first, and tokens are checked if it admits nobody. With a
+    /// [`local`](Self::local) policy, `/metrics` then needs a credential too.
     #[must_use]
     pub fn or_login<F>(mut self, hook: impl Fn(HttpRequest) -> F + Send + Sync + 'static) -> Self
     where
@@ -341,8 +340,7 @@ impl Access {
         self
     }
 
-    /// Returns the URL fragment that gives the dashboard page the generated access token. The page
-    /// needs the token to make changes.
+    /// Returns the URL fragment that gives the dashboard page the generated access token.
     ///
     /// For a [`local`](Self::local) policy this is `#token=..`, to be appended to the dashboard's URL.
     /// Browsers do not send fragments to servers. For other policies the string is empty, and the
@@ -381,12 +379,23 @@ impl Access {
         {
             return Err(ApiError::forbidden("cross-origin requests are not allowed"));
         }
+        self.authenticate(request).await
+    }
+
+    /// Metrics hold no data of jobs, and a scraper cannot know a generated token.
+    pub(super) async fn may_scrape(&self, request: &HttpRequest) -> Result<(), ApiError> {
         let is_of_this_machine = peer(request).is_some_and(|peer| peer.is_loopback())
             && !PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
-        if self.is_local && is_of_this_machine {
-            return Ok(Principal::Local);
+        match self.may_view(request).await {
+            Err(error)
+                if error.status == StatusCode::UNAUTHORIZED
+                    && self.is_local
+                    && is_of_this_machine =>
+            {
+                Ok(())
+            }
+            checked => checked.map(drop),
         }
-        self.authenticate(request).await
     }
 
     pub(super) async fn may_change(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
@@ -541,10 +550,13 @@ mod tests {
     }
 
     #[test]
-    fn local_policy_allows_viewing_without_a_token_only_from_loopback() {
+    fn local_policy_needs_its_token_except_for_metrics_from_loopback() {
         let access = Access::local();
         let peers = ["127.0.0.9", "::1", "::ffff:127.0.0.1", "192.0.2.1", "2001:db8::1"];
-        let may = peers.map(|peer| view(&access, &from(peer, "")).is_ok());
+        assert!(peers.iter().all(|peer| view(&access, &from(peer, "")).is_err()));
+        assert!(view(&access, &from("127.0.0.1", &access.token)).is_ok());
+        let may =
+            peers.map(|peer| access.may_scrape(&from(peer, "")).now_or_never().unwrap().is_ok());
         assert_eq!(may, [true, true, true, false, false]);
     }
 

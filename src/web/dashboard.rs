@@ -342,6 +342,6 @@ proof!(
     Anybody, async |_, _| Ok(())
 );
 proof!(
-    /// Admits requests that may view data.
-    Viewer, Access::may_view
+    /// Admits requests that may read the metrics.
+    Scraper, Access::may_scrape
 );

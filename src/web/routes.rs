@@ -12,7 +12,7 @@ use prometheus_client::encoding::{prometheus_text, text};
 use super::error::ApiError;
 use crate::monitoring::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
-use crate::web::dashboard::{Anybody, Dashboard, Viewer};
+use crate::web::dashboard::{Anybody, Dashboard, Scraper};
 use crate::web::{access, api, audit};
 
 /// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to
@@ -66,7 +66,7 @@ async fn unknown() -> Result<HttpResponse, ApiError> {
 
 /// Serves the metrics as OpenMetrics if the client accepts that, as Prometheus does, and otherwise
 /// in the older Prometheus text format.
-async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, ApiError> {
+async fn metrics(Scraper(page): Scraper, request: HttpRequest) -> Result<HttpResponse, ApiError> {
     page.source.overviews().prepare_scrape().await;
     let mut body = String::new();
     let registry = page.registry.read().unwrap_or_else(PoisonError::into_inner);

@@ -40,8 +40,6 @@ impl User {
 /// The sender of a request, and how it was authenticated.
 #[derive(Clone, Debug)]
 pub(super) enum Principal {
-    /// A client on this machine, under a local policy.
-    Local,
     Token(Role),
     Login(User),
 }
@@ -49,7 +47,6 @@ pub(super) enum Principal {
 impl Principal {
     pub(super) fn role(&self) -> Role {
         match self {
-            Self::Local => Role::Viewer,
             Self::Token(role) | Self::Login(User { role, .. }) => *role,
         }
     }
@@ -61,7 +58,6 @@ impl Principal {
     /// Names the means of authentication, for the log.
     pub(super) fn via(&self) -> &'static str {
         match self {
-            Self::Local => "local",
             Self::Token(Role::Operator) => "token",
             Self::Token(Role::Viewer) => "read token",
             Self::Login(_) => "login",

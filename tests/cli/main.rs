@@ -15,6 +15,7 @@ mod metrics;
 mod node;
 mod passes;
 mod reference;
+mod restore;
 mod schedules;
 mod secrets;
 mod settings;

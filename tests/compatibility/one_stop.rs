@@ -106,7 +106,7 @@ fn postgres_migration_is_refused_until_every_lease_has_ended() {
             assert_commands_refuse(&db, version);
             for print in [migration_sql, migration_sql_in_transaction] {
                 let script = server.folder().join("upgrade.sql");
-                fs::write(&script, print("meshwork", version)).unwrap();
+                fs::write(&script, print("meshwork")).unwrap();
                 let output = server.sql(&name, &format!("\\i {}", script.display()));
                 assert_refused(&output.stderr, version);
             }

@@ -53,7 +53,7 @@ async fn check(migrate: impl AsyncFn(&str, &str) -> Applied) {
             server.ask(&database, "UPDATE meshwork.nodes SET reaped = true");
         }
         let (url, script) =
-            (server.tcp_url(&database), migration_sql_in_transaction("meshwork", from));
+            (server.tcp_url(&database), migration_sql_in_transaction("meshwork"));
 
         // Check that the script does not commit the tool's transaction: a failure after the script
         // must roll all of it back.

@@ -12,9 +12,16 @@ use sentry::protocol::{Context, Event};
 use tracing_subscriber::{filter::LevelFilter, prelude::*};
 
 fn report_errors(options: sentry::ClientOptions) -> sentry::ClientInitGuard {
+    let print_panic = std::panic::take_hook();
     let guard = sentry::init(options.before_send(|event| Some(group_by_handler(event))));
+    // Sentry's hook blocks until it has sent a panic. meshwork reports those of handlers itself.
+    let send_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if meshwork::handlers::is_in_handler() { print_panic(panic) } else { send_panic(panic) }
+    }));
+    let log = tracing_subscriber::fmt::layer().with_filter(LevelFilter::INFO);
     let errors = sentry_tracing::ErrorLayer::new().with_filter(LevelFilter::ERROR);
-    tracing_subscriber::registry().with(errors).init();
+    tracing_subscriber::registry().with(log).with(errors).init();
     guard
 }
 
@@ -50,7 +57,7 @@ async fn sentry_receives_a_count_of_every_dead_job_and_halted_flow() {
     let transport = TestTransport::new();
     let options = sentry::ClientOptions::new().dsn("http://key@127.0.0.1/1");
     let _guard = report_errors(options.transport(transport.clone()));
-    let mesh = Mesh::builder("a").status_socket(None).job(fail).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).status_socket(None).job(fail).start().await.unwrap();
     let mut ids = Vec::new();
     for halts in [true, false].repeat(40) {
         ids.push(mesh.enqueue(Enqueue::new(&Reported(halts))).await.unwrap().id().to_string());
@@ -63,6 +70,8 @@ async fn sentry_receives_a_count_of_every_dead_job_and_halted_flow() {
     mesh.shutdown(Duration::from_secs(5)).await;
 
     let mut events = transport.fetch_and_clear_events();
+    let mut panics = events.iter().flat_map(|it| &it.exception.values);
+    assert!(panics.all(|it| it.value.as_deref() != Some("no carrier")), "Sentry's hook has run");
     // The subscriber is global, so it also receives the events of other tests.
     events.retain(|it| *it.fingerprint == ["{{ default }}", Reported::NAME]);
     let (mut dead, mut halted) = (0, 0);

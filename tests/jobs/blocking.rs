@@ -50,7 +50,11 @@ async fn all<J: Job>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<J::Output> {
 async fn handler_that_blocks_its_thread_delays_only_its_own_job_type() {
     let (release, held) = channel::<()>();
     let placement = Placement::default().tenant_arbiters(3);
-    let mesh = Mesh::builder("worker-1").placement(placement).slots(4).data(Mutex::new(held));
+    let mesh = Mesh::builder("worker-1")
+        .store(Store::memory())
+        .placement(placement)
+        .slots(4)
+        .data(Mutex::new(held));
     let mesh = mesh.job(stuck).job(brief).start().await.unwrap();
     // The first job blocks its arbiter. Other jobs sent to that arbiter stall until the node
     // detects this.
@@ -108,7 +112,7 @@ fn unlucky(_: Unlucky) -> Result<(), JobError> {
 
 #[test_macros::actix]
 async fn blocking_handlers_run_on_own_threads_and_report_panics() {
-    let mesh = Mesh::builder("worker-1").slots(2).blocking_threads(2);
+    let mesh = Mesh::builder("worker-1").store(Store::memory()).slots(2).blocking_threads(2);
     let mesh = mesh.data(Barrier::new(2)).job_blocking(meets).job_blocking(unlucky);
     let mesh = mesh.start().await.unwrap();
     let tickets = mesh.enqueue_all((0..6).map(|_| Enqueue::new(&Meets))).await.unwrap();
@@ -122,7 +126,7 @@ async fn blocking_handlers_run_on_own_threads_and_report_panics() {
 
 #[test_macros::actix]
 async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
-    let mesh = Mesh::builder("worker-1").slots(16).blocking_threads(1);
+    let mesh = Mesh::builder("worker-1").store(Store::memory()).slots(16).blocking_threads(1);
     let short = JobOptions::new().timeout(Duration::from_secs(2)).max_attempts(1);
     let nap = |_: Nap| {
         std::thread::sleep(Duration::from_millis(150));
@@ -137,14 +141,19 @@ async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
 
 #[test_macros::actix]
 async fn node_fails_to_start_if_a_blocking_handler_needs_unregistered_data() {
-    let error = Mesh::builder("worker-1").job_blocking(meets).start().await.unwrap_err();
+    let error = Mesh::builder("worker-1")
+        .store(Store::memory())
+        .job_blocking(meets)
+        .start()
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("Barrier"), "{error}");
 }
 
 #[test_macros::actix]
 async fn tenant_metrics_stay_bounded_with_many_tenants() {
     const JOBS: usize = 1_000;
-    let mesh = Mesh::builder("worker-1").job(brief).start().await.unwrap();
+    let mesh = Mesh::builder("worker-1").store(Store::memory()).job(brief).start().await.unwrap();
     let jobs = (0..JOBS).map(|n| Enqueue::new(&Brief).tenant(format!("t{n}")));
     let tickets = mesh.enqueue_all(jobs).await.unwrap();
     let ran: BTreeSet<String> = all(&mesh, &tickets).await.into_iter().collect();

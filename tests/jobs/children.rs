@@ -42,7 +42,7 @@ async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
 }
 
 fn node() -> MeshBuilder {
-    Mesh::builder("a").job_elsewhere::<Leaf>()
+    Mesh::builder("a").store(Store::memory()).job_elsewhere::<Leaf>()
 }
 
 async fn leaves(test: &TestMesh) -> Vec<String> {

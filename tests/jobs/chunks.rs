@@ -55,7 +55,7 @@ async fn echo(jobs: Chunk<Word>, log: Data<Log>) -> ChunkResult<Word> {
 }
 
 async fn start(options: JobOptions) -> (Mesh, Log) {
-    start_node(Mesh::builder("a"), options).await
+    start_node(Mesh::builder("a").store(Store::memory()), options).await
 }
 
 async fn start_node(node: MeshBuilder, options: JobOptions) -> (Mesh, Log) {
@@ -131,7 +131,7 @@ async fn await_unstarted(mesh: &Mesh, job: &Ticket<Word>, state: JobState) {
 
 #[test_macros::actix]
 async fn chunk_uses_one_slot_of_its_queue() {
-    let node = Mesh::builder("a").queue_slots("default", 1);
+    let node = Mesh::builder("a").store(Store::memory()).queue_slots("default", 1);
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
     mesh.enqueue(word("a")).await.unwrap();
     mesh.call(Enqueue::new(&Single)).await.unwrap();
@@ -170,7 +170,8 @@ async fn shutdown_releases_jobs_that_wait_for_a_batch_to_fill() {
 
 #[test_macros::actix]
 async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
-    let node = Mesh::builder("a").tenants(TenantOptions::new().concurrency(2));
+    let node =
+        Mesh::builder("a").store(Store::memory()).tenants(TenantOptions::new().concurrency(2));
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
     run(&mesh, &["a"; 6].map(word)).await;
     assert_eq!(log.take(), ["a a"; 3]);

@@ -32,7 +32,9 @@ impl Job for Mail {
 #[tokio::test]
 async fn job_from_a_client_waits_while_the_queue_of_its_handler_is_paused() {
     let mail = async |_: Mail, cx: JobContext| Ok::<_, JobError>(cx.max_attempts());
-    let node = Mesh::builder("test").job_with(mail, JobOptions::new().max_attempts(2));
+    let node = Mesh::builder("test")
+        .store(Store::memory())
+        .job_with(mail, JobOptions::new().max_attempts(2));
     let test = TestMesh::start(node).await.unwrap();
     let client = test.client().await;
     test.mesh().pause_queue("post").await.unwrap();

@@ -48,7 +48,7 @@ async fn act(Act(how): Act, begun: Data<Begun>, cx: JobContext) -> Result<u32, J
 
 fn node(name: &str) -> (MeshBuilder, Begun) {
     let begun = Begun::default();
-    (Mesh::builder(name).data(begun.clone()), begun)
+    (Mesh::builder(name).store(Store::memory()).data(begun.clone()), begun)
 }
 
 async fn outcome(mesh: &Mesh, job: Enqueue<Act>) -> Outcome<u32> {
@@ -248,7 +248,7 @@ async fn count(_: Relay, cx: JobContext) -> Result<(), JobError> {
 
 #[test_macros::actix]
 async fn lookup_returns_latest_progress_of_running_job() {
-    let mesh = Mesh::builder("worker-1").job(count).start().await.unwrap();
+    let mesh = Mesh::builder("worker-1").store(Store::memory()).job(count).start().await.unwrap();
     let mut events = mesh.job_events(64);
     let ticket = mesh.enqueue(Enqueue::new(&Relay(0))).await.unwrap();
     let mut told = 0;

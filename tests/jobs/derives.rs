@@ -50,7 +50,7 @@ impl Handles<Audit> for Account {
 }
 
 fn node() -> MeshBuilder {
-    Mesh::builder("a")
+    Mesh::builder("a").store(Store::memory())
 }
 
 #[test]

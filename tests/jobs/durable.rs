@@ -79,7 +79,7 @@ impl<const V: u32> Handles<Edit> for Text<V> {
 }
 
 pub(crate) fn node<const V: u32>(name: &str) -> MeshBuilder {
-    Mesh::builder(name).bind("127.0.0.1:0").actor::<Text<V>, Edit>()
+    Mesh::builder(name).store(Store::memory()).bind("127.0.0.1:0").actor::<Text<V>, Edit>()
 }
 
 async fn text(mesh: &Mesh, key: &str) -> Option<String> {

@@ -77,6 +77,7 @@ async fn handler_waits_for_data_that_is_provided_after_the_node_has_started() {
     };
     let options = JobOptions::new().timeout(Duration::from_secs(2));
     let mesh = Mesh::builder("a")
+        .store(Store::memory())
         .buffer(1)
         .bind("localhost:0")
         .data_later::<State>()
@@ -146,7 +147,11 @@ async fn failed_assert_enqueued_lists_actual_jobs() {
 #[test_macros::actix]
 async fn test_mesh_accepts_production_builder_without_using_its_resources() {
     let folder = tempfile::tempdir().unwrap();
-    let node = || Mesh::builder("a").passes(meshwork::passes::Passes::builder(folder.path()));
+    let node = || {
+        Mesh::builder("a")
+            .store(Store::memory())
+            .passes(meshwork::passes::Passes::builder(folder.path()))
+    };
     let transacted = async |_: Step, _: meshwork::PgTransaction| Ok(0);
     for node in [node().job(transacted), node().job_in_workers::<Step>(JobOptions::new())] {
         let test = TestMesh::start(node).await.unwrap();

@@ -111,7 +111,8 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
         LimitTarget::queue("default"),
         LimitTarget::handler("web*"),
     ] {
-        let builder = Mesh::builder("a").data(Arc::<Calls>::default()).job(deliver);
+        let builder =
+            Mesh::builder("a").store(Store::memory()).data(Arc::<Calls>::default()).job(deliver);
         let builder = builder.limit(target.clone(), Limit::new().rate(1, minute).burst(2));
         let test = TestMesh::start(builder).await.unwrap();
         for _ in 0..5 {
@@ -128,11 +129,13 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
 
 #[test_macros::actix]
 async fn invalid_limits_and_limit_keys_are_rejected() {
-    let refused = Mesh::builder("a").limit("a/*", Limit::new().burst(3)).start().await;
+    let refused =
+        Mesh::builder("a").store(Store::memory()).limit("a/*", Limit::new().burst(3)).start().await;
     let text = "the limit of key a/*: a burst needs a rate; set a rate too, or leave out the burst";
     assert_eq!(refused.err().unwrap().to_string(), text);
 
-    let builder = Mesh::builder("a").data(Arc::<Calls>::default()).job(deliver);
+    let builder =
+        Mesh::builder("a").store(Store::memory()).data(Arc::<Calls>::default()).job(deliver);
     let test = TestMesh::start(builder).await.unwrap();
     let (mesh, one) = (test.mesh(), Limit::new().concurrency(1));
     let zero = InvalidLimit::Count { what: "concurrency", value: 0 };

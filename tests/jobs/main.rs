@@ -7,6 +7,7 @@ mod chunks;
 mod client;
 mod context;
 mod debounce;
+mod defaults;
 mod derives;
 mod durable;
 mod durable_calls;

@@ -58,7 +58,12 @@ fn worker() -> meshwork::MeshBuilder {
     let quick = JobOptions::new()
         .timeout(Duration::from_millis(50))
         .backoff(Duration::from_millis(1), Duration::from_millis(5));
-    Mesh::builder("worker-1").slots(4).data(Offset(100)).job(add).job_with(misbehave, quick)
+    Mesh::builder("worker-1")
+        .store(Store::memory())
+        .slots(4)
+        .data(Offset(100))
+        .job(add)
+        .job_with(misbehave, quick)
 }
 
 async fn outcome_of(mesh: &Mesh, how: &str) -> Outcome<String> {
@@ -221,7 +226,8 @@ async fn large_backlog_runs_to_completion() {
 
 #[test_macros::actix]
 async fn missing_handler_data_fails_startup() {
-    let error = Mesh::builder("worker-1").job(add).start().await.unwrap_err();
+    let error =
+        Mesh::builder("worker-1").store(Store::memory()).job(add).start().await.unwrap_err();
     assert!(error.to_string().contains("takes Data<jobs::node::Offset>"), "{error}");
     let error = worker().job(add).start().await.unwrap_err();
     assert_eq!(error.to_string(), "handler `add` is registered twice");
@@ -260,8 +266,13 @@ async fn start_on_worker_thread_suggests_remedy() {
 async fn start_error_names_port_in_use() {
     let mesh = worker().start().await.unwrap();
     let taken = mesh.gossip_addr();
-    let error =
-        Mesh::builder("worker-2").bind(taken.to_string()).start().await.unwrap_err().to_string();
+    let error = Mesh::builder("worker-2")
+        .store(Store::memory())
+        .bind(taken.to_string())
+        .start()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.starts_with(&format!("bind {taken}: the address is in use")), "{error}");
     mesh.shutdown(Duration::from_secs(5)).await;
 }
@@ -309,7 +320,12 @@ async fn endless(_: Unregistered) -> Result<(), JobError> {
 async fn job_timeout_and_backoff_override_handler_options() {
     let hour = Duration::from_secs(3_600);
     let options = JobOptions::new().max_attempts(2).timeout(hour).backoff(hour, hour);
-    let mesh = Mesh::builder("worker").job_with(endless, options).start().await.unwrap();
+    let mesh = Mesh::builder("worker")
+        .store(Store::memory())
+        .job_with(endless, options)
+        .start()
+        .await
+        .unwrap();
     let ms = Duration::from_millis;
     let hurried = Enqueue::new(&Unregistered).timeout(ms(30)).backoff(ms(10), ms(10));
     let ticket = mesh.enqueue(hurried).await.unwrap();
@@ -330,7 +346,12 @@ async fn again(_: Unregistered, cx: JobContext) -> Result<(), JobError> {
 #[test_macros::actix]
 async fn max_attempts_defaults_to_handler_option_and_must_be_positive() {
     let options = JobOptions::new().max_attempts(2).backoff(Duration::ZERO, Duration::ZERO);
-    let mesh = Mesh::builder("worker-1").job_with(again, options).start().await.unwrap();
+    let mesh = Mesh::builder("worker-1")
+        .store(Store::memory())
+        .job_with(again, options)
+        .start()
+        .await
+        .unwrap();
     let by_options = mesh.enqueue(Enqueue::new(&Unregistered)).await.unwrap();
     let by_job = mesh.enqueue(Enqueue::new(&Unregistered).max_attempts(3)).await.unwrap();
     for (ticket, attempts) in [(by_options, 2), (by_job, 3)] {
@@ -343,7 +364,12 @@ async fn max_attempts_defaults_to_handler_option_and_must_be_positive() {
     mesh.shutdown(Duration::from_secs(5)).await;
 
     let none = JobOptions::new().max_attempts(0);
-    let error = Mesh::builder("worker-1").job_with(again, none).start().await.unwrap_err();
+    let error = Mesh::builder("worker-1")
+        .store(Store::memory())
+        .job_with(again, none)
+        .start()
+        .await
+        .unwrap_err();
     assert!(matches!(&error, StartError::NoAttempts(name) if name == "unheard"), "{error}");
 }
 
@@ -370,14 +396,17 @@ async fn extracted(_: Misbehave, greeting: Greeting) -> Result<String, JobError>
 
 #[test_macros::actix]
 async fn custom_extractor_reads_job_context() {
-    let node = |offset| Mesh::builder("worker-1").data(Offset(offset)).job(extracted);
+    let node = |offset| {
+        Mesh::builder("worker-1").store(Store::memory()).data(Offset(offset)).job(extracted)
+    };
     let mesh = node(7).start().await.unwrap();
     assert_eq!(outcome_of(&mesh, "").await, Outcome::Succeeded("7 on worker-1".into()));
     mesh.shutdown(Duration::from_secs(5)).await;
     let mesh = node(0).start().await.unwrap();
     assert_eq!(outcome_of(&mesh, "").await, failed("nothing to add", 1));
     mesh.shutdown(Duration::from_secs(5)).await;
-    let error = Mesh::builder("worker-1").job(extracted).start().await.unwrap_err();
+    let error =
+        Mesh::builder("worker-1").store(Store::memory()).job(extracted).start().await.unwrap_err();
     assert!(matches!(error, StartError::MissingData { .. }), "{error}");
 }
 

@@ -31,7 +31,10 @@ fn node<F>(
 where
     F: Future<Output = Result<String, JobError>> + 'static,
 {
-    Mesh::builder("a").data(log.clone()).job(move |Flow, cx: JobContext| handler(cx))
+    Mesh::builder("a")
+        .store(Store::memory())
+        .data(log.clone())
+        .job(move |Flow, cx: JobContext| handler(cx))
 }
 
 fn word(update: Result<OutputUpdate<usize, String>, OutcomeError>) -> String {
@@ -233,7 +236,7 @@ async fn readers_of_a_finished_job_fetch_output_page_by_page_and_share_their_rea
 #[test_macros::actix]
 async fn flow_without_output_makes_no_output_requests() {
     let (store, log) = metered();
-    let node = Mesh::builder("a").job(async |Flow, cx: FlowContext| {
+    let node = Mesh::builder("a").store(Store::memory()).job(async |Flow, cx: FlowContext| {
         cx.step("first", async |_| Ok(())).await?;
         cx.sleep("replay", Duration::from_millis(20)).await?;
         cx.step("second", async |_| Err(JobError::retry_after(Duration::ZERO, "again"))).await
@@ -263,7 +266,12 @@ async fn remote_node_receives_job_output_without_polling() {
 
     for is_linked in [true, false] {
         let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
-        let a = Mesh::builder("a").job(flow).data(gate.clone()).slots(2).bind("127.0.0.1:0");
+        let a = Mesh::builder("a")
+            .store(Store::memory())
+            .job(flow)
+            .data(gate.clone())
+            .slots(2)
+            .bind("127.0.0.1:0");
         let a = a.store(store.clone()).start().await.unwrap();
         let b = Mesh::builder("b").bind("127.0.0.1:0").store(store);
         let b = b.seeds(is_linked.then(|| a.gossip_addr().to_string())).start().await.unwrap();

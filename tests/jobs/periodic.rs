@@ -41,6 +41,7 @@ async fn schedule_tick_runs_only_once_over_the_whole_mesh() {
     for name in ["a", "b", "c"] {
         let seed = nodes.first().map(|first| first.gossip_addr().to_string());
         let node = Mesh::builder(name)
+            .store(Store::memory())
             .bind("127.0.0.1:0")
             .seeds(unless_unlinked(seed))
             .data(sender.clone())
@@ -67,7 +68,11 @@ async fn panic_in_job_factory_skips_only_that_tick() {
         assert!(has_panicked.swap(true, Ordering::Relaxed), "no report on the first day");
         at(time)
     };
-    let node = Mesh::builder("a").data(sender).job(tick).periodic("tick", every_second(), make);
+    let node = Mesh::builder("a").store(Store::memory()).data(sender).job(tick).periodic(
+        "tick",
+        every_second(),
+        make,
+    );
     let node = node.start().await.unwrap();
     ticks.recv().await.unwrap();
     node.shutdown(Duration::from_secs(5)).await;
@@ -75,7 +80,11 @@ async fn panic_in_job_factory_skips_only_that_tick() {
 
 #[test_macros::actix]
 async fn duplicate_periodic_job_name_is_rejected() {
-    let node = Mesh::builder("a").job_elsewhere::<Tick>().periodic("tick", every_second(), at);
+    let node = Mesh::builder("a").store(Store::memory()).job_elsewhere::<Tick>().periodic(
+        "tick",
+        every_second(),
+        at,
+    );
     let started = node.periodic("tick", every_second(), at).start().await;
     let error = started.err().map(|error| error.to_string());
     let says = "periodic job `tick` is registered twice: give each a different name";

@@ -151,7 +151,10 @@ async fn node_runs_only_the_queues_it_serves_and_respects_their_slot_limits() {
 #[test]
 fn queue_settings_are_read_and_checked() {
     let toml = |queues: &str, caps: &str| {
-        let node = Mesh::builder("a").setting("queues", queues).map_err(|e| e.to_string())?;
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .setting("queues", queues)
+            .map_err(|e| e.to_string())?;
         let node = node.setting("queue_slots", caps).map_err(|e| e.to_string())?;
         node.to_toml().map_err(|e| e.to_string())
     };

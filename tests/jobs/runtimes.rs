@@ -94,7 +94,11 @@ async fn call_all(mesh: &Mesh) -> Vec<Option<u32>> {
 fn a_test_mesh_agrees_with_a_real_node_under_every_runtime() {
     let node = || {
         let options = JobOptions::new().backoff(Duration::from_millis(20), HOUR);
-        let node = Mesh::builder("a").status_socket(None).slots(2).actor::<Counter, Count>();
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .status_socket(None)
+            .slots(2)
+            .actor::<Counter, Count>();
         let stepped = async |Stepped, cx: FlowContext| cx.step("step", async |_| Ok(7)).await;
         node.job_with(act, options).job(stepped).job(async |_: Plain| Ok(9))
     };
@@ -133,7 +137,9 @@ async fn test_with_a_paused_tokio_clock_skips_sleeps_but_enforces_job_timeouts()
             cx.step("work", work).backoff(HOUR, HOUR).await?;
             cx.step("after", async |_| Ok(0)).await
         };
-        let node = Mesh::builder("a").job_with(handler, JobOptions::new().timeout(2 * HOUR));
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .job_with(handler, JobOptions::new().timeout(2 * HOUR));
         let test = TestMesh::start(node).await.unwrap();
         test.mesh().enqueue(Enqueue::new(&Plain)).await.unwrap();
         let drained = test.drain().await;
@@ -149,7 +155,8 @@ async fn a_handler_runs_on_the_runtime_of_the_application() {
         Ok(block_in_place(|| count))
     }
     let runtime = AppRuntime::current();
-    let node = Mesh::builder("a").status_socket(None).actor::<Counter, Count>();
+    let node =
+        Mesh::builder("a").store(Store::memory()).status_socket(None).actor::<Counter, Count>();
     let node = node.job(move |act: Act, cx: JobContext| runtime.run(moved(act, cx)));
     let mesh = node.start_on_own_thread().await.unwrap();
     assert_eq!(mesh.call(Enqueue::new(&Act::BlockInPlace)).await, Ok(1));
@@ -255,7 +262,9 @@ async fn job_error_keeps_its_kind_through_anyhow() {
 async fn job_is_retried_until_its_retry_period_has_elapsed() {
     for (period, attempts) in [(Duration::ZERO, 1), (HOUR / 60, 8), (72 * HOUR, 108)] {
         let fail = async |_: Plain| Err(JobError::retry("down"));
-        let node = Mesh::builder("a").job_with(fail, JobOptions::new().retry_for(period));
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .job_with(fail, JobOptions::new().retry_for(period));
         let test = TestMesh::start(node).await.unwrap();
         let (began, job) = (test.now(), Enqueue::new(&Plain));
         let ticket = test.mesh().enqueue(job).await.unwrap();

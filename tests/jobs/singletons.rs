@@ -108,7 +108,11 @@ fn feed() -> Singleton<Feed> {
 }
 
 fn node(name: &str, log: &Log) -> MeshBuilder {
-    Mesh::builder(name).status_socket(None).data(log.clone()).singleton_with(feed())
+    Mesh::builder(name)
+        .store(meshwork::Store::memory())
+        .status_socket(None)
+        .data(log.clone())
+        .singleton_with(feed())
 }
 
 async fn echo(mesh: &Mesh, text: &str) -> Result<String, SingletonError> {
@@ -129,7 +133,7 @@ async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
 #[test_macros::actix]
 async fn singleton_call_from_any_node_returns_reply_or_error() {
     let log = Log::default();
-    let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
+    let [a, b] = pair(&log, Mesh::builder("b").store(meshwork::Store::memory()).slots(0)).await;
     for mesh in [&b, &a] {
         let texts: Vec<_> =
             (0..500).map(|n| n.to_string()).chain(["x".repeat(1_000_000)]).collect();
@@ -184,7 +188,7 @@ async fn timed_out_calls_still_count_towards_singleton_overload() {
 #[test_macros::actix]
 async fn saturated_connection_rejects_only_the_excess_singleton_calls() {
     let (log, text) = (Log::default(), "x".repeat(1_000_000));
-    let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
+    let [a, b] = pair(&log, Mesh::builder("b").store(meshwork::Store::memory()).slots(0)).await;
     let mut handled = 0;
     for reply in join_all((0..40).map(|_| echo(&b, &text))).await {
         match reply {
@@ -200,7 +204,11 @@ async fn saturated_connection_rejects_only_the_excess_singleton_calls() {
 #[test_macros::actix]
 async fn invalid_and_duplicate_names_fail_the_start() {
     for singleton in [Singleton::new("", Feed), feed().message::<Echo<String>>()] {
-        let started = Mesh::builder("a").singleton_with(singleton).start().await;
+        let started = Mesh::builder("a")
+            .store(meshwork::Store::memory())
+            .singleton_with(singleton)
+            .start()
+            .await;
         assert!(matches!(started, Err(meshwork::StartError::Registration { .. })));
     }
 }
@@ -291,7 +299,11 @@ async fn calls_fail_during_a_partition_and_work_after_it() {
         return;
     }
     let (log, links) = (Log::default(), LinkTable::default());
-    let [a, b] = pair(&log, Mesh::builder("b").links(Arc::new(links.clone()))).await;
+    let [a, b] = pair(
+        &log,
+        Mesh::builder("b").store(meshwork::Store::memory()).links(Arc::new(links.clone())),
+    )
+    .await;
     echo(&b, "").await.unwrap();
     links.set(a.steal_addr(), Link::CUT);
     assert_eq!(echo(&b, "").await, Err(SingletonError::LinkLost(a.id().clone())));
@@ -407,7 +419,9 @@ async fn singleton_instances_never_overlap_and_get_increasing_fencing_tokens() {
     let (store, log) = (shared_store(), Log::default());
     let start = async |name| {
         let log = log.clone();
-        let node = Mesh::builder(name).singleton("feed", move |token| Reader(token, log.clone()));
+        let node = Mesh::builder(name)
+            .store(meshwork::Store::memory())
+            .singleton("feed", move |token| Reader(token, log.clone()));
         node.store(store.clone()).start().await.unwrap()
     };
     let a = start("a").await;

@@ -46,7 +46,7 @@ fn counters(mesh: &Mesh, tenant: &str) -> JobCounters {
 
 #[test_macros::actix]
 async fn batch_insert_counts_one_store_wait_per_job_but_its_pending_time_only_once() {
-    let mesh = Mesh::builder("a").slots(0).job(work).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).slots(0).job(work).start().await.unwrap();
     mesh.enqueue_all(["a", "a", "b", "a"].map(|it| Enqueue::new(&PLAIN).tenant(it))).await.unwrap();
     for (tenant, jobs) in [("a", 3_u32), ("b", 1)] {
         let JobCounters { store_waits, store_pending, .. } = counters(&mesh, tenant);
@@ -61,7 +61,7 @@ async fn batch_insert_counts_one_store_wait_per_job_but_its_pending_time_only_on
 
 #[test_macros::actix]
 async fn starts_results_steps_and_output_are_counted() {
-    let mesh = Mesh::builder("a").slots(1).job(work).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).slots(1).job(work).start().await.unwrap();
     let operations = async |tenant: &str, job: Work, jobs: u64| {
         mesh.enqueue_all((0..jobs).map(|_| Enqueue::new(&job).tenant(tenant))).await.unwrap();
         eventually("the jobs have succeeded", async || counters(&mesh, tenant).succeeded == jobs)
@@ -81,7 +81,8 @@ async fn starts_results_steps_and_output_are_counted() {
 
 #[test_macros::actix]
 async fn turns_of_actors_are_counted() {
-    let mesh = Mesh::builder("a").actor::<Counter, Work>().start().await.unwrap();
+    let mesh =
+        Mesh::builder("a").store(Store::memory()).actor::<Counter, Work>().start().await.unwrap();
     for _ in 0..10 {
         let before = counters(&mesh, "acme").store_waits.count();
         mesh.call(Counter::message("visits", &PLAIN).tenant("acme")).await.unwrap();

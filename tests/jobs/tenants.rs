@@ -87,7 +87,7 @@ async fn all_succeed<J: Job<Output = ()>>(mesh: &Mesh, tickets: &[Ticket<J>]) {
 
 /// Returns a node builder that has the handlers' data, but no handlers yet.
 fn node(seen: &Arc<Seen>, gate: &Arc<Semaphore>) -> meshwork::MeshBuilder {
-    Mesh::builder("worker-1").slots(4).data(seen.clone()).data(gate.clone())
+    Mesh::builder("worker-1").store(Store::memory()).slots(4).data(seen.clone()).data(gate.clone())
 }
 
 #[test_macros::actix]
@@ -151,7 +151,11 @@ async fn slow(_: Slow, gate: Data<Arc<Semaphore>>) -> Result<(), JobError> {
 #[test_macros::actix]
 async fn load_shedding_rejects_only_the_overloaded_tenant() {
     let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
-    let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);
+    let mesh = Mesh::builder("worker-1")
+        .store(Store::memory())
+        .slots(1)
+        .tenant("impatient", impatient)
+        .job(slow);
     // Only 200 jobs can finish, so a backlog remains until the test has seen a rejection.
     let gate = Arc::new(Semaphore::new(200));
     let mesh = mesh.data(gate.clone()).start().await.unwrap();

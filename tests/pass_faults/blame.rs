@@ -65,8 +65,9 @@ fn jobs(bad: &str, expected: &str) {
     let mut worker = pool.worker(4);
     let marker = |name: &str| pool.scratch.path().join(name);
     actix_rt::System::new().block_on(async {
-        let node =
-            Mesh::builder("a").passes(Passes::builder(&pool.directory).no_worker_after(LIMIT));
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .passes(Passes::builder(&pool.directory).no_worker_after(LIMIT));
         let mesh = node.job_in_workers::<Work>(JobOptions::new()).slots(4).start().await.unwrap();
         let mut tickets = Vec::new();
         for name in ["a", "b", "c"] {
@@ -139,7 +140,10 @@ fn slow_restart() {
     actix_rt::System::new().block_on(async {
         let builder = Passes::builder(&pool.directory).no_worker_after(Duration::from_secs(1));
         let passes = builder.clone().start().await.unwrap();
-        let node = Mesh::builder("a").passes(builder).job_in_workers::<Work>(JobOptions::new());
+        let node = Mesh::builder("a")
+            .store(Store::memory())
+            .passes(builder)
+            .job_in_workers::<Work>(JobOptions::new());
         let mesh = node.start().await.unwrap();
         passes.client().submit(&Pass::named("good", vec![])).unwrap();
         let ticket = mesh.enqueue(pool.job("good", "a")).await.unwrap();

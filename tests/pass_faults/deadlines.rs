@@ -64,7 +64,10 @@ fn stuck_worker() {
     fs::write(pool.scratch.path().join("a"), "").unwrap();
     actix_rt::System::new().block_on(async {
         let builder = Passes::builder(&pool.directory).no_worker_after(Duration::ZERO);
-        let node = Mesh::builder("a").passes(builder).job_in_workers::<Work>(JobOptions::new());
+        let node = Mesh::builder("a")
+            .store(meshwork::Store::memory())
+            .passes(builder)
+            .job_in_workers::<Work>(JobOptions::new());
         let mesh = node.start().await.unwrap();
         let mut events = mesh.job_events(1_024);
         let ticket = mesh.enqueue(pool.job("good", "a")).await.unwrap();

@@ -33,7 +33,9 @@ fn disappears(remove: fn(&Path)) {
     let expected = format!("the pass file {} was removed or moved while in use", file.display());
     actix_rt::System::new().block_on(async {
         let passes = Passes::builder(&pool.directory).start().await.unwrap();
-        let node = meshwork::Mesh::builder("a").passes(Passes::builder(&pool.directory));
+        let node = meshwork::Mesh::builder("a")
+            .store(meshwork::Store::memory())
+            .passes(Passes::builder(&pool.directory));
         let mesh = node.start().await.unwrap();
         pool.submit(&Pass::named("unserved", vec![]));
         remove(&pool.directory);

@@ -77,7 +77,7 @@ async fn proxy(Proxy(connections): Proxy) -> Result<(), JobError> {
 /// interrupt. That stalls the thread for 300 ms.
 #[test_macros::actix]
 async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
-    let mesh = Mesh::builder("a").job(proxy).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).job(proxy).start().await.unwrap();
     let jobs = [("popular", 1_500), ("bystander", 1)];
     mesh.enqueue_all(jobs.map(|(tenant, n)| Enqueue::new(&Proxy(n)).tenant(tenant))).await.unwrap();
     eventually("both tenants have run", async || {
@@ -93,7 +93,7 @@ async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
 
 #[test_macros::actix]
 async fn flood_on_a_web_server_raises_an_alert_naming_the_tenant() {
-    let mesh = Mesh::builder("a").start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).start().await.unwrap();
     let (dashboard, ledger) = (Dashboard::new(&mesh, Access::local()).unwrap(), Arc::default());
     dashboard.register_web_tenants(Arc::clone(&ledger), String::clone);
     let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();

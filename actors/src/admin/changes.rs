@@ -18,16 +18,16 @@ use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
     BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
-    JobQuery, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,
-    StoreResult,
+    JobQuery, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor,
+    StoreError, StoreResult,
 };
 use meshwork_protocol::wire::hint::Hint;
 
 use super::Admin;
-use crate::request::chosen_ids::ChosenIds;
-use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 use crate::jobs::detached::origin;
 use crate::jobs::messages::CancelJobs;
+use crate::request::chosen_ids::ChosenIds;
+use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 
 /// The time after which one call of a bulk action returns, so that its caller can show progress.
 const BULK_TIME_MAX: Duration = Duration::from_secs(1);
@@ -177,7 +177,8 @@ impl Admin<'_> {
         while let Some(scan) = walk.scan(BULK_STEP_MAX) {
             let step = Instant::now();
             let Scanned { hits, next } = self.scan(&walk, scan).await?;
-            let is_spared = |job: &JobSummary| action == BulkAction::Retry && job.has_used_only_attempt();
+            let is_spared =
+                |job: &JobSummary| action == BulkAction::Retry && job.has_used_only_attempt();
             let found = hits.iter().map(|(_, hit)| &hit.summary);
             let jobs: Vec<JobId> = found.filter(|job| !is_spared(job)).map(|job| job.id).collect();
             let changed = if jobs.is_empty() { 0 } else { change(jobs).await?.len() };

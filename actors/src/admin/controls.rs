@@ -41,9 +41,12 @@ pub enum LimitError {
 impl Admin<'_> {
     /// Pauses or resumes a queue, and returns whether that changed its state.
     pub async fn set_paused(self, queue: QueueName, is_paused: bool) -> StoreResult<bool> {
-        let has_changed = self.store.call(SetPaused { queue, is_paused }).await?;
+        let has_changed = self.store.call(SetPaused { queue: queue.clone(), is_paused }).await?;
         if has_changed && !is_paused {
             self.wake();
+        }
+        if !is_paused {
+            self.edit_restored(|queues| _ = queues.remove(&queue)).await?;
         }
         Ok(has_changed)
     }

@@ -10,6 +10,7 @@ mod controls;
 mod flows;
 mod prune;
 mod reads;
+mod restore;
 mod retention;
 mod retries;
 mod rewinds;

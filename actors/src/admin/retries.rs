@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, JobStatus, StoreResult};
 
 use super::Admin;
@@ -89,7 +89,11 @@ impl Admin<'_> {
 
     /// Returns the jobs to requeue, in batches. A prerequisite is never in a later batch than its
     /// dependants. Adds the jobs that only a retry by id repeats to `left`.
-    pub async fn batches(self, jobs: RetrySelection, left: &mut Vec<(JobId, Option<Skipped>)>) -> StoreResult<Vec<Vec<JobId>>> {
+    pub async fn batches(
+        self,
+        jobs: RetrySelection,
+        left: &mut Vec<(JobId, Option<Skipped>)>,
+    ) -> StoreResult<Vec<Vec<JobId>>> {
         let with_roots = |batches: Vec<Vec<JobId>>, with_dependants| {
             (if with_dependants { batches.concat() } else { Vec::new() }, batches)
         };
@@ -123,7 +127,12 @@ impl Admin<'_> {
 
     /// Lists the jobs with `status`, oldest page first. Cancelled jobs are listed only if a failed
     /// prerequisite caused the cancellation.
-    async fn failed(self, mut query: JobQuery, status: JobStatus, left: &mut Vec<(JobId, Option<Skipped>)>) -> StoreResult<Vec<Vec<JobId>>> {
+    async fn failed(
+        self,
+        mut query: JobQuery,
+        status: JobStatus,
+        left: &mut Vec<(JobId, Option<Skipped>)>,
+    ) -> StoreResult<Vec<Vec<JobId>>> {
         query.statuses = vec![status];
         let (mut pages, mut batches) = (self.pages(query), Vec::new());
         while let Some(page) = pages.next(LIST_MAX).await? {

@@ -203,7 +203,9 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
         Box::pin(output.finish()).await;
     }
     let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
-    if let AttemptEnd::Retry { after, .. } | AttemptEnd::TimedOut { after, .. } | AttemptEnd::Panicked { after, .. } = &mut end
+    if let AttemptEnd::Retry { after, .. }
+    | AttemptEnd::TimedOut { after, .. }
+    | AttemptEnd::Panicked { after, .. } = &mut end
         && after.is_none()
         && job.spec.overrides.retry.is_none()
     {

@@ -7,7 +7,9 @@ use crate::jobs::deque_owner::DequeOwner;
 use crate::jobs::messages::CheckJob;
 use crate::request::batch::{Batch, BatchOfHandler, Tickets};
 use crate::request::chosen_ids::ChosenIds;
-use crate::request::enqueue::{Accepted, UntypedEnqueue, Enqueue, EnqueueError, Job, OfHandler, Ticket};
+use crate::request::enqueue::{
+    Accepted, Enqueue, EnqueueError, Job, OfHandler, Ticket, UntypedEnqueue,
+};
 use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
 use crate::runtime::task::SpawnedResponse;
@@ -22,7 +24,9 @@ impl DequeOwner {
         ctx: &mut FairContext<Self>,
     ) -> EnqueueResponse<Tickets> {
         let accepted = match batch.into_jobs() {
-            Ok(requests) if requests.len() > 1 && requests.iter().any(UntypedEnqueue::has_chosen_id) => {
+            Ok(requests)
+                if requests.len() > 1 && requests.iter().any(UntypedEnqueue::has_chosen_id) =>
+            {
                 let (store, me) = (self.identities(), ctx.address());
                 Box::pin(async move {
                     ChosenIds::of(&requests).check(&store).await?;

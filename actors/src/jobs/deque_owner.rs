@@ -53,8 +53,9 @@ use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::fair_queue::joint_tenant;
-use meshwork_protocol::store::{ReadIdentities, 
-    Inserted, Leases, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
+use meshwork_protocol::store::{
+    Inserted, Leases, ReadIdentities, SaveStep, Saved, StoreError, StoreResult, Unserved,
+    UnservedHandler,
 };
 use tokio::sync::{oneshot, watch};
 

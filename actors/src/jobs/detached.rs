@@ -76,7 +76,8 @@ impl Placer {
             true => Vec::new(),
             false => store.insert.call_for(insert.tenant(), insert).await?,
         };
-        let accepted: Vec<_> = ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect();
+        let accepted: Vec<_> =
+            ids.into_iter().zip(inserted).map(|(id, it)| Accepted::of(id, it)).collect();
         chosen.check_inserted(&store.identities, &accepted).await?;
         Ok(Tickets::new(accepted))
     }

@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use indexmap::IndexMap;
 use meshwork_protocol::dispatch::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::id::{HandlerName, NodeId};
-use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, HandlerRetries};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, HandlerRetries, JobSpec};
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;

@@ -17,6 +17,16 @@ pub enum Medium {
 }
 
 impl Medium {
+    /// Returns the name of a filesystem type that is always remote. FUSE and 9P also serve local
+    /// folders, as in containers.
+    pub fn remote(self) -> Option<&'static str> {
+        if let Self::Network(kind) = self {
+            Some(kind).filter(|it| !["FUSE", "9P"].contains(it))
+        } else {
+            None
+        }
+    }
+
     /// Classifies a filesystem by the type name that `statfs(2)` returns on macOS.
     pub fn of_name(name: &[u8]) -> Self {
         match name.split(|byte| *byte == 0).next().unwrap_or_default() {
@@ -105,6 +115,10 @@ mod tests {
     #[test]
     fn filesystem_type_name_ends_at_its_first_nul_byte() {
         assert_eq!(Medium::of_name(b"nfs\0s\0"), Medium::Network("NFS"));
+        assert_eq!(
+            [0x6969, 0x6573_5546, 0xef53].map(|it| Medium::of_magic(it).remote()),
+            [Some("NFS"), None, None]
+        );
         assert_eq!(Medium::of_name(b"apfs\0\0"), Medium::Disk);
     }
 

@@ -22,8 +22,8 @@ use meshwork_protocol::store::limits::rules::{excerpt, is_limit_key};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::request::enqueue_error::EnqueueError;
 use super::inheritance::{GivenId, GivenValues};
+pub use crate::request::enqueue_error::EnqueueError;
 use crate::runtime::traces;
 use crate::runtime::work::current_job;
 
@@ -570,7 +570,8 @@ impl<J: Job> Enqueue<J> {
     /// enqueue the same job.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
-        self.request().is_some_and(|it| it.given.id != GivenId::Generated(it.id) || it.unique.is_some())
+        self.request()
+            .is_some_and(|it| it.given.id != GivenId::Generated(it.id) || it.unique.is_some())
     }
 
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
@@ -672,9 +673,16 @@ impl UntypedEnqueue {
             return Err(EnqueueError::ArgumentsTooLarge(arguments.len()));
         }
         let (id, parent) = (JobId::new(), current_job());
-        let (tenant, priority) = parent.map_or_else(|| (Tenant::default_tenant(), 0), |it| (it.spec.tenant.clone(), it.spec.priority));
+        let (tenant, priority) = parent.map_or_else(
+            || (Tenant::default_tenant(), 0),
+            |it| (it.spec.tenant.clone(), it.spec.priority),
+        );
         Ok(Self {
-            given: GivenValues { id: GivenId::Generated(id), tenant: Some(tenant.clone()), priority: Some(priority) },
+            given: GivenValues {
+                id: GivenId::Generated(id),
+                tenant: Some(tenant.clone()),
+                priority: Some(priority),
+            },
             id,
             handler,
             arguments: Arc::from(arguments),
@@ -726,7 +734,7 @@ impl UntypedEnqueue {
             trace: self.trace,
             metadata: self.metadata,
             after: (!self.after.is_empty()).then(|| self.after.into()),
-            named_by: self.named_by,
+            named_by: self.named_by.map(Box::new),
         };
         let attempts = self.max_attempts.or(attempts.get(&self.handler).copied());
         JobSpec {

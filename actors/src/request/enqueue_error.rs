@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::store::jobs::identity::IdTaken;
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
 use meshwork_protocol::dispatch::placement::{EnqueueRefusal, PREREQUISITES_MAX};
@@ -12,6 +11,7 @@ use meshwork_protocol::id::{HandlerName, NameError, Tenant};
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
+use meshwork_protocol::store::jobs::identity::IdTaken;
 use meshwork_protocol::store::limits::rules::LIMIT_KEY_RULE;
 
 /// The error returned when a job or a batch is not accepted.

@@ -12,9 +12,9 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::runtime::work::current_job;
 use super::checks::checked_job;
 use super::enqueue::{EnqueueError, Job};
+use crate::runtime::work::current_job;
 
 /// A typed event that a job can wait for, with `FlowContext::receive`.
 ///

@@ -15,7 +15,7 @@ pub fn current_job() -> Option<Arc<ClaimedJob>> {
     WORK.try_with(Clone::clone).ok().flatten()
 }
 
-/// Returns `true` inside a handler or a singleton.
+/// Returns `true` inside a handler or a singleton. meshwork catches and reports the panics there.
 pub fn is_in_handler() -> bool {
     WORK.try_with(|_| ()).is_ok()
 }

@@ -15,6 +15,7 @@ use futures_util::FutureExt;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::fair_queue::Account;
+use meshwork_protocol::store::flows::compensation::{DropCompensations, IsKeyUnwinding};
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
@@ -35,12 +36,11 @@ use meshwork_protocol::store::inspect::trace::{
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
-use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
@@ -382,6 +382,7 @@ store_handle! {
     bursts: ReadBursts,
     identities: ReadIdentities,
     is_key_unwinding: IsKeyUnwinding,
+    drop_compensations: DropCompensations,
     prune: Prune,
     shrink: Shrink,
     read_schedules: ReadSchedules,

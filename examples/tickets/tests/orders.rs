@@ -3,14 +3,17 @@
 use std::process::Command;
 
 use meshwork::Store;
+use meshwork::stores::PostgresOptions;
 use meshwork::testing::TestMesh;
 use meshwork_test_support::postgres::Server;
-use sqlx::{ConnectOptions, PgPool};
+use sqlx::PgPool;
 
 #[sqlx::test]
 #[ignore = "needs DATABASE_URL"]
 async fn each_order_gets_its_own_seat(pool: PgPool) -> anyhow::Result<()> {
-    let store = Store::parse(pool.connect_options().to_url_lossy().as_str())?;
+    let server = PostgresOptions::new(&std::env::var("DATABASE_URL")?)?;
+    let database: String = sqlx::query_scalar("SELECT current_database()").fetch_one(&pool).await?;
+    let store = Store::postgres_with(server.with_database(&database));
     let node = tickets::node(store.clone(), pool.clone());
     let test = TestMesh::start_on(store, node).await?.replay_every_step();
 

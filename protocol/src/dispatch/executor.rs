@@ -63,7 +63,7 @@ use super::credit::CreditLine;
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::fair::{BlockedKinds, Contention};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Tenant};
-use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, HandlerRetries};
+use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, HandlerRetries, Permit, Recorded};
 use crate::machine::{Machine, take_batch};
 use crate::routing::peers::Peers;
 use crate::sort::{CollectOrdered, IntoSorted};

@@ -49,8 +49,7 @@ impl Decoded {
     /// Returns the reason why this type cannot read the record.
     pub fn load(codec: &dyn Codec, record: Option<Arc<str>>) -> Result<Self, String> {
         let Some(text) = &record else { return Self::new(codec, codec.initial()?) };
-        let stored: StoredActor =
-            serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let stored: StoredActor = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let format = stored.format;
         if format > codec.format() {
             return Err(format!("its format {format} is newer than {}", codec.format()));

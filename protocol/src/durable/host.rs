@@ -45,7 +45,7 @@ use crate::fair::{NodeGates, Overload, Sharing};
 use crate::id::{HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::handlers::HandlerSet;
 use crate::job::queue::HandlerQueue;
-use crate::job::{Claim, ClaimedJob, JobSpec, HandlerRetries};
+use crate::job::{Claim, ClaimedJob, HandlerRetries, JobSpec};
 use crate::machine::Machine;
 use crate::sort::CollectOrdered;
 use crate::store::actors::state::StateKey;

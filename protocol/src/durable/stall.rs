@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::bounds::UNREADABLE_STATE_DELAY;
 use crate::id::{HandlerName, JobId, QueueName};
-use crate::job::encoding::Unreadable;
 use crate::job::JobState;
-use crate::store::{JobRow, JobSummary};
+use crate::job::encoding::Unreadable;
 use crate::store::inspect::waits::WaitReason;
+use crate::store::{JobRow, JobSummary};
 use crate::time::Instant;
 
 /// How often a process checks its calls that have waited for at least this long.

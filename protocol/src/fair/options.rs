@@ -123,7 +123,12 @@ struct NamedOptions {
 
 impl Default for TenantOptions {
     fn default() -> Self {
-        Self { weight: 1, limits: Limits::default(), wait_max: None, named: NamedOptions::default() }
+        Self {
+            weight: 1,
+            limits: Limits::default(),
+            wait_max: None,
+            named: NamedOptions::default(),
+        }
     }
 }
 

@@ -30,8 +30,7 @@ pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> 
         && let Some(decoded) = decode_leniently::<T>(json)
         && count(&decoded)?.somes < before.somes
     {
-        let problem =
-            "a `Some` whose content is written as null, such as `Some(None)` or `Some(())`, \
+        let problem = "a `Some` whose content is written as null, such as `Some(None)` or `Some(())`, \
              becomes `None`; use an enum instead";
         return Err(ser::Error::custom(problem));
     }

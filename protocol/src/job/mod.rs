@@ -179,7 +179,7 @@ pub struct Terms {
     /// The job whose handler derived this job's id from a name, and that job's `fresh_run`. Retention
     /// keeps this job while that run could enqueue it again. Set only on a job that is about to be
     /// inserted.
-    pub named_by: Option<(JobId, u32)>,
+    pub named_by: Option<Box<(JobId, u32)>>,
 }
 
 /// The debounce options of a job. The job's [`due`](JobSpec::due) field must equal the value that
@@ -374,7 +374,8 @@ impl ClaimedJob {
     /// Makes this attempt the job's last if the job has no count of attempts, and has been failing for
     /// its handler's retry `period`. The handler can thus know that no retry follows.
     pub fn end_retries_after(&mut self, period: Option<Duration>) {
-        let max_attempts = retries::limit(self.spec.max_attempts, period, self.attempt, self.failing_for);
+        let max_attempts =
+            retries::limit(self.spec.max_attempts, period, self.attempt, self.failing_for);
         if max_attempts != self.spec.max_attempts {
             Arc::make_mut(&mut self.spec).max_attempts = max_attempts;
         }
@@ -390,7 +391,9 @@ impl ClaimedJob {
             {
                 Disposition::Interrupted(error)
             }
-            Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once && reason != AWAITING_KEY => {
+            Disposition::Snoozed { reason, .. }
+                if self.spec.terms.at_most_once && reason != AWAITING_KEY =>
+            {
                 Disposition::Interrupted(reason)
             }
             disposition => disposition,
@@ -440,7 +443,11 @@ impl ClaimedJob {
 
     /// Returns `true` if the job can be sent in a steal offer without losing unserialized fields.
     pub fn travels(&self) -> bool {
-        !self.is_suspect && !self.has_steps && self.failing_for.is_zero() && self.permit == Permit::None && self.spec.travels()
+        !self.is_suspect
+            && !self.has_steps
+            && self.failing_for.is_zero()
+            && self.permit == Permit::None
+            && self.spec.travels()
     }
 }
 

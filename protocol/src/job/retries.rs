@@ -32,7 +32,12 @@ pub fn out_of(attempt: u32, max_attempts: u32) -> String {
 
 /// Returns the limit that applies to the attempt with the number `attempt`, which begins
 /// `failing_for` after the first failure.
-pub fn limit(max_attempts: u32, period: Option<Duration>, attempt: u32, failing_for: Duration) -> u32 {
+pub fn limit(
+    max_attempts: u32,
+    period: Option<Duration>,
+    attempt: u32,
+    failing_for: Duration,
+) -> u32 {
     let is_over = period.is_some_and(|period| failing_for >= period);
     count(max_attempts).unwrap_or(if is_over { attempt } else { UNCOUNTED })
 }
@@ -187,7 +192,10 @@ mod tests {
             assert_eq!(policy.decide(&JobId::new(), 1, 10, end), Disposition::Dead(says.into()));
         }
         for end in [timed_out(None), AttemptEnd::panicked("boom".into())] {
-            assert!(matches!(policy.decide(&JobId::new(), 1, 2, end), Disposition::RetryAfter { .. }));
+            assert!(matches!(
+                policy.decide(&JobId::new(), 1, 2, end),
+                Disposition::RetryAfter { .. }
+            ));
         }
     }
 

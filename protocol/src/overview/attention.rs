@@ -61,7 +61,7 @@ pub enum AttentionKind {
     UnreachableNode,
     /// No node has the handler of some waiting jobs, or serves their queue.
     Unserved,
-    /// A paused queue has due jobs.
+    /// A paused queue has due jobs, or a restore has paused the store.
     PausedQueue,
     /// A schedule's job was not enqueued at its time, or the schedule cannot tick.
     MissedSchedule,
@@ -275,6 +275,12 @@ pub(super) fn paused_queue(row: &QueueOverview, now_ms: u64) -> Option<Attention
         ..Attention::new(AttentionKind::PausedQueue, urgency, message)
             .with_hint("Resume the queue, unless the pause is still needed")
     })
+}
+
+pub(super) fn restored() -> Attention {
+    let message = "The store was restored from a backup, and is paused.".to_owned();
+    Attention::new(AttentionKind::PausedQueue, Urgency::Critical, message)
+        .with_hint("Cancel the jobs that must not run again, then run `meshwork resume --restored`")
 }
 
 pub(super) fn no_nodes(nodes: &[NodeOverview], totals: &Workload) -> Option<Attention> {

@@ -105,6 +105,8 @@ pub struct Facts {
     pub forced: ForcedCounts,
     /// The paused queues, with the times at which they were paused.
     pub paused: Vec<(QueueName, u64)>,
+    /// Whether a restore has paused some of them.
+    pub is_restored: bool,
     /// The nodes that hold a lease, or `None` if they have never been read.
     pub nodes: Option<Vec<NodeStatus>>,
     /// The nodes whose lease has recently ended without a shutdown.
@@ -220,6 +222,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.extend(attention::no_nodes(&nodes, &totals).filter(|_| facts.nodes.is_some()));
     items.extend(attention::of_nodes(&nodes));
     items.extend(attention::failing_queues(&queues, reports));
+    items.extend(facts.is_restored.then(attention::restored));
     items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));
     items.extend(census.attention.iter().cloned());
     items.extend(stalled_queues(census, reports, &items));

@@ -26,6 +26,7 @@ pub mod limits;
 mod model;
 pub mod nodes;
 pub mod request;
+pub mod restore;
 
 pub use self::clock::StoreTime;
 pub use self::error::{StoreError, StoreResult};
@@ -47,8 +48,8 @@ pub use self::jobs::attempts::{
 pub use self::jobs::bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
 pub use self::jobs::cancel::{Cancel, Cancelled};
 pub use self::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim};
-pub use self::jobs::insert::{Insert, Inserted, NewJob};
 pub use self::jobs::identity::{JobIdentity, ReadIdentities};
+pub use self::jobs::insert::{Insert, Inserted, NewJob};
 pub use self::jobs::lookup::{JobRow, Lookup};
 pub use self::jobs::polls::{NextDue, Unserved, UnservedHandler, Upcoming};
 pub use self::jobs::prerequisites::{PrerequisitePage, ReadPrerequisites};

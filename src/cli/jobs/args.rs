@@ -333,6 +333,10 @@ pub(crate) struct CancelArgs {
     #[arg(required = true)]
     pub(crate) ids: Vec<JobId>,
 
+    /// Drop the compensations that these flows and their children have registered so far
+    #[arg(long)]
+    pub(crate) no_compensation: bool,
+
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
@@ -446,11 +450,17 @@ pub(crate) struct PauseArgs {
     long_about = "Resumes a paused queue. A node with spare capacity picks up the queue's jobs \
                   within about 100 ms.",
     after_help = "Examples:\n  \
-                  meshwork resume mail --db jobs.db"
+                  meshwork resume mail --db jobs.db\n  \
+                  meshwork resume --restored --db jobs.db"
 )]
 pub(crate) struct ResumeArgs {
     /// Name of the queue to resume
-    pub(crate) queue: QueueName,
+    #[arg(required_unless_present = "restored")]
+    pub(crate) queue: Option<QueueName>,
+
+    /// Resume all queues that were paused because the database was restored from a backup
+    #[arg(long, conflicts_with = "queue")]
+    pub(crate) restored: bool,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

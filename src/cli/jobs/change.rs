@@ -21,6 +21,9 @@ use crate::cli::text::print;
 /// Cancels jobs.
 pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
+        if args.no_compensation {
+            admin.drop_compensations(args.ids.clone()).await?;
+        }
         let done = admin.apply(BulkAction::Cancel, args.ids.clone()).await?;
         report(admin, BulkAction::Cancel, &args.ids, &done, args.store.json).await
     })

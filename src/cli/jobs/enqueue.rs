@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use meshwork_actors::request::json::JobJson;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::store::{JobIdentity, ReadIdentities, Insert, Inserted, Leases};
+use meshwork_protocol::store::{Insert, Inserted, JobIdentity, Leases, ReadIdentities};
 use serde_json::json;
 
 use crate::cli::database;
@@ -47,7 +47,10 @@ async fn enqueue_one(
         Some(Inserted::Duplicate) => {
             let stored = store.call(ReadIdentities { jobs: vec![id] }).await;
             let stored = stored.map_err(|e| e.to_string())?;
-            stored.iter().try_for_each(|it| identity.check_repeats(it)).map_err(|e| e.to_string())?;
+            stored
+                .iter()
+                .try_for_each(|it| identity.check_repeats(it))
+                .map_err(|e| e.to_string())?;
             (id, Some("id"))
         }
         Some(Inserted::Another(other)) => (*other, Some("unique key")),

@@ -9,6 +9,7 @@ use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;
 use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::sort::CollectOrdered;
+use meshwork_protocol::store::restore::PAUSED_BY_RESTORE;
 use meshwork_protocol::store::{JobStatus, StoreResult};
 use serde::Serialize;
 use serde_json::json;
@@ -59,6 +60,9 @@ async fn count(admin: Admin<'_>) -> StoreResult<(Vec<QueueLine>, u64)> {
 pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
         let (mut lines, now_ms) = count(admin).await?;
+        if !admin.restored_queues().await?.is_empty() {
+            output::err(&format!("warning: {PAUSED_BY_RESTORE}"));
+        }
         // By default, the JSON output lists only paused queues and those with waiting jobs, because
         // scripts may treat an empty list as an empty backlog.
         lines.retain(|it| args.all || it.is_waiting() || !args.store.json && it.has_jobs());
@@ -72,9 +76,21 @@ pub(crate) fn run_pause(args: &PauseArgs) -> ExitCode {
     set_paused(&args.queue, true, &args.store)
 }
 
-/// Resumes a queue.
+/// Resumes a queue, or a restored store.
 pub(crate) fn run_resume(args: &ResumeArgs) -> ExitCode {
-    set_paused(&args.queue, false, &args.store)
+    if let Some(queue) = &args.queue {
+        return set_paused(queue, false, &args.store);
+    }
+    database::with_admin(args.store.db.as_ref(), async |admin| {
+        let queues = admin.resume_restored().await?;
+        admin.mark(!queues.is_empty(), "the restored store is resumed").await;
+        output::out(&match queues.len() {
+            _ if args.store.json => json!({ "resumed": queues }).to_string(),
+            0 => "no queue is paused by a restore".into(),
+            count => format!("resumed queues: {count}"),
+        });
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use meshwork_actors::admin::{Inspection, Listed, TracedJob};
-use meshwork_protocol::job::retries;
 use meshwork_protocol::flow::trace::Trace;
+use meshwork_protocol::job::retries;
 use meshwork_protocol::options::OPTIONS;
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary};
@@ -127,16 +127,16 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
 }
 
 fn attempts(JobSummary { attempts, max_attempts, .. }: &JobSummary) -> String {
-    retries::count(*max_attempts).map_or_else(|| attempts.to_string(), |max| format!("{attempts}/{max}"))
+    retries::count(*max_attempts)
+        .map_or_else(|| attempts.to_string(), |max| format!("{attempts}/{max}"))
 }
 
 fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> String {
     let JobSummary { id, handler, tenant, .. } = job;
     let attempts = attempts(job);
     let (accepted, detail_text) = (age(now_ms, job.accepted_ms), detail_text(listed, now_ms));
-    let more = format!(
-        "tenant {tenant}, attempts {attempts}, accepted {accepted} ago, {detail_text}"
-    );
+    let more =
+        format!("tenant {tenant}, attempts {attempts}, accepted {accepted} ago, {detail_text}");
     let error =
         job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
     let status = status_name(listed.status, listed.halted);

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
-use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::encoding::phrases::{
     AS_JSON, CANNOT_BE_DECODED_AS, CANNOT_BE_READ_BACK,
 };
+use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use serde::Serialize;
@@ -187,7 +187,10 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the result that an earlier attempt has stored.
-    pub(crate) async fn replay<T: Serialize + DeserializeOwned>(&self, json: &str) -> Result<T, JobError> {
+    pub(crate) async fn replay<T: Serialize + DeserializeOwned>(
+        &self,
+        json: &str,
+    ) -> Result<T, JobError> {
         let error = match decode_whole(json) {
             Ok(value) => {
                 self.pass();

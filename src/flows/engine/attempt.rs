@@ -8,11 +8,11 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::notices::MailRouter;
-use meshwork_protocol::job::AWAITING_KEY;
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
+use meshwork_protocol::job::AWAITING_KEY;
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::Continued;
 
 use super::ancestry::check_result;
@@ -69,7 +69,10 @@ async fn await_key(cx: &JobContext) -> Option<AttemptEnd> {
     match StepStore::of_job(cx).ok()?.is_key_unwinding(job).await {
         Ok(is_unwinding) => is_unwinding.then(|| {
             let age = Duration::from_millis(now_ms(cx).saturating_sub(job.enqueued_ms));
-            AttemptEnd::Snoozed { reason: AWAITING_KEY.into(), delay: IsKeyUnwinding::check_delay(age) }
+            AttemptEnd::Snoozed {
+                reason: AWAITING_KEY.into(),
+                delay: IsKeyUnwinding::check_delay(age),
+            }
         }),
         Err(error) => Some(store_failure(cx, &format!("check the flow's unique key: {error}"))),
     }

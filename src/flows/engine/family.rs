@@ -3,9 +3,9 @@
 use std::marker::PhantomData;
 
 use meshwork_actors::request::enqueue::{Enqueue, Job, UntypedEnqueue};
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::flow::children::{ChildrenDigest, StartedChildren};
 use meshwork_protocol::flow::{Fault, StepKind};
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use serde::Serialize;

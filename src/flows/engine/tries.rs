@@ -48,7 +48,8 @@ impl StepOptions {
     pub(crate) fn of_job(cx: &JobContext) -> Self {
         let job = &cx.0.job.spec;
         let handler = &StepDefaults::of(cx).0;
-        let (timeout, period) = (handler.limit(job), handler.retries().period.unwrap_or(Duration::MAX));
+        let (timeout, period) =
+            (handler.limit(job), handler.retries().period.unwrap_or(Duration::MAX));
         Self { max_attempts: job.max_attempts, period, backoff: job.overrides.retry, timeout }
     }
 }
@@ -104,7 +105,9 @@ pub(crate) trait Work {
     fn run<'a>(&'a self, it: &'a Try<'a>) -> LocalBoxFuture<'a, AnyResult>;
 }
 
-impl<T: Serialize + DeserializeOwned + 'static, F: AsyncFn(&Try<'_>) -> Result<T, JobError>> Work for F {
+impl<T: Serialize + DeserializeOwned + 'static, F: AsyncFn(&Try<'_>) -> Result<T, JobError>> Work
+    for F
+{
     fn run<'a>(&'a self, it: &'a Try<'a>) -> LocalBoxFuture<'a, AnyResult> {
         Box::pin(async move {
             erase(match it.step.stored() {

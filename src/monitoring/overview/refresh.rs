@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use actix_rt::time::{sleep, timeout};
 use futures_util::FutureExt;
+use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
@@ -133,6 +134,8 @@ impl Refresher {
             let mut row = store.call(ReadCensus { known: self.version }).await?;
             self.facts.round_trip_ms = Some(asked.elapsed().as_micros() as f64 / 1e3);
             self.adopt(&mut row);
+            self.facts.is_restored = !self.facts.paused.is_empty()
+                && !Admin::new(store, None).restored_queues().await?.is_empty();
             if wants_nodes {
                 self.facts.nodes = Some(store.call(ListNodes).await?);
                 self.facts.crashed = store.call(ListCrashed).await?;

@@ -72,7 +72,7 @@ impl MeshBuilder {
     /// struct Notifier(Mesh);
     ///
     /// # async fn example() -> Result<(), StartError> {
-    /// let mesh = Mesh::builder("worker-1").data_later::<Notifier>().start().await?;
+    /// let mesh = Mesh::builder("worker-1").store(meshwork::Store::memory()).data_later::<Notifier>().start().await?;
     /// mesh.provide(Notifier(mesh.clone()));
     /// # Ok(()) }
     /// ```

@@ -55,14 +55,10 @@ impl MeshBuilder {
     }
 
     /// Removes the features that reach outside the process or act on their own, such as passes and
-    /// schedules. Jobs whose handlers need them can still be enqueued.
+    /// singletons. Jobs whose handlers need them can still be enqueued.
     pub(crate) fn sandboxed(mut self) -> Self {
         self.program.is_under_test = true;
         self.program.singletons.clear();
-        #[cfg(feature = "periodic")]
-        self.periodic.clear();
-        #[cfg(all(feature = "periodic", feature = "settings"))]
-        self.config.schedules.clear();
         #[cfg(target_os = "linux")]
         {
             self.program.passes = None;
@@ -205,13 +201,13 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets the database that holds jobs and leases. Defaults to [`Store::memory`].
+    /// Sets the database that holds jobs and leases. A node does not start without one.
     ///
     /// The options that `store` leaves at their defaults keep the values that
     /// [`busy_wait`](Self::busy_wait) and the other settings have given them.
     pub fn store(mut self, store: Store) -> Self {
         self.config.of_store.take_from(&store);
-        self.config.store = store;
+        (self.config.store, self.config.has_store) = (store, true);
         self
     }
 
@@ -637,12 +633,24 @@ impl MeshBuilder {
 
     /// Changes the settings of the SWIM membership protocol in which `swim` differs from the default.
     /// The defaults suit up to hundreds of nodes in one region.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "builder methods take their options by value"
+    )]
     pub fn swim(mut self, swim: SwimConfig) -> Self {
         let (own, usual) = (&mut self.config.swim, SwimConfig::default());
         overlay(&mut own.protocol_period, swim.protocol_period, usual.protocol_period);
         overlay(&mut own.indirect_ping_count, swim.indirect_ping_count, usual.indirect_ping_count);
-        overlay(&mut own.suspicion_multiplier, swim.suspicion_multiplier, usual.suspicion_multiplier);
-        overlay(&mut own.retransmit_multiplier, swim.retransmit_multiplier, usual.retransmit_multiplier);
+        overlay(
+            &mut own.suspicion_multiplier,
+            swim.suspicion_multiplier,
+            usual.suspicion_multiplier,
+        );
+        overlay(
+            &mut own.retransmit_multiplier,
+            swim.retransmit_multiplier,
+            usual.retransmit_multiplier,
+        );
         overlay(&mut own.sync_interval, swim.sync_interval, usual.sync_interval);
         overlay(&mut own.redial_interval_max, swim.redial_interval_max, usual.redial_interval_max);
         overlay(&mut own.tombstone_retention, swim.tombstone_retention, usual.tombstone_retention);

@@ -1,11 +1,13 @@
 //! Checks that the store can be opened or created, and reads the nodes that are registered in it.
 
+use crate::setup::config::ConfigError;
 use meshwork_actors::admin::Admin;
 #[cfg(any(feature = "sqlite", feature = "postgres-no-provider"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore, ServerFacts};
+use meshwork_protocol::store::restore::PAUSED_BY_RESTORE;
 use meshwork_protocol::store::{LeaseRow, Leases, ListNodes, NodeStatus};
 use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 
@@ -41,6 +43,7 @@ pub(super) struct StoredMesh {
 
 pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<StoredMesh> {
     let opened: Result<Option<StoreHandle>, String> = match &config.store.0 {
+        _ if !config.has_store => Err(ConfigError::NoStore.to_string()),
         StoreKind::Memory(_) => {
             let text = "the store is in memory, so jobs are lost on exit and no other process can join; \
                  configure a database";
@@ -82,6 +85,11 @@ async fn read(
         && let Err(error) = Admin::new(&store, None).retention_periods().await
     {
         found.push(Severity::Error.of("store", error));
+    }
+    if known.is_ok()
+        && Admin::new(&store, None).restored_queues().await.is_ok_and(|it| !it.is_empty())
+    {
+        found.push(Severity::Warning.of("store", PAUSED_BY_RESTORE));
     }
     if !matches!(config.store.0, StoreKind::Shared(_)) {
         store.close().await;

@@ -124,7 +124,12 @@ impl NodeBackend {
         };
         _ = self.stored_calls.send(stored);
         // Most calls are answered directly, so keep this large future out of theirs.
-        Box::pin(self.stalls.guard_message(stored, is_shared, self.await_message(stored, is_shared))).await
+        Box::pin(self.stalls.guard_message(
+            stored,
+            is_shared,
+            self.await_message(stored, is_shared),
+        ))
+        .await
     }
 
     /// Awaits the reply to a stored message. If the calling job and the message are deadlocked on a

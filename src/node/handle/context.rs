@@ -33,6 +33,14 @@ impl JobContext {
              TestMesh::context instead",
             )
         };
-        Ok(self.0.extensions.get::<OwnMesh>().ok_or_else(none)?.0.wait().clone().of_job(self.0.job.spec.clone()))
+        Ok(self
+            .0
+            .extensions
+            .get::<OwnMesh>()
+            .ok_or_else(none)?
+            .0
+            .wait()
+            .clone()
+            .of_job(self.0.job.spec.clone()))
     }
 }

@@ -25,9 +25,9 @@ use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
 use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
+use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::jobs::retention::Pruner;
@@ -324,7 +324,7 @@ impl Mesh {
 
     /// Starts the task that runs schedules until the node begins to shut down.
     #[cfg(feature = "periodic")]
-    pub(crate) fn start_scheduler(&self, declarations: Vec<ScheduleDeclaration>) {
+    pub(crate) fn start_scheduler(&self, declarations: Vec<ScheduleDeclaration>, is_manual: bool) {
         let Inner { store, backend, wired, shutdown, scheduler, .. } = &*self.0;
         let node = SchedulerContext {
             store: store.clone(),
@@ -332,6 +332,7 @@ impl Mesh {
             members: wired.table.clone(),
             ring: wired.ring.clone(),
             registered: backend.enqueuer.registered.clone(),
+            is_manual,
         };
         let (mut requested, mut stopped) =
             (shutdown.requested.subscribe(), shutdown.stopped.clone());

@@ -23,7 +23,7 @@ impl Mesh {
     ///
     /// ```
     /// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let mesh = meshwork::Mesh::builder("worker-1").start().await?;
+    /// let mesh = meshwork::Mesh::builder("worker-1").store(meshwork::Store::memory()).start().await?;
     /// mesh.pause_queue("mail").await?;
     ///
     /// let overview = mesh.overview().await;

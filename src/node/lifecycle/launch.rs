@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::setup::config::ConfigError;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::turn_runner::Codecs;
@@ -165,6 +166,9 @@ pub(crate) async fn start_actors(
     mut program: AppParts,
 ) -> Result<(StartedNode, NodeRunners), StartError> {
     let checked = check(&config)?;
+    if !config.has_store {
+        return Err(ConfigError::NoStore.into());
+    }
     program.limits = resolve_defaults(&program.limits)
         .map_err(|(target, error)| StartError::Limit { target, error })?;
     config.reconcile();
@@ -279,6 +283,13 @@ pub(crate) async fn start_actors(
             let owner = Owner { node: checked.id.clone(), generation: registered.generation };
             store.call(Retire { owner }).await.unwrap_or_default();
             return Err(StartError::from(error));
+        }
+        if Admin::new(&store, None).restored_queues().await.is_ok_and(|it| !it.is_empty()) {
+            tracing::warn!(
+                runbook = "docs/runbook/stores.md#restored-store",
+                "the store was restored from a backup, and is paused; cancel the jobs that must not run \
+                 again, then run `meshwork resume --restored`",
+            );
         }
         Ok((mesh, registered, at))
     };

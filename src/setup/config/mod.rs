@@ -55,6 +55,8 @@ pub(crate) struct Config {
     /// Settings that override the options in `store`.
     pub(crate) of_store: StoreSettings,
     pub(crate) store_wait: Duration,
+    /// Whether the builder or a setting has named `store`. Until then it is a placeholder.
+    pub(crate) has_store: bool,
     /// The clock of an in-memory store.
     pub(crate) memory_clock: StoreClock,
     pub(crate) slots: usize,
@@ -124,6 +126,7 @@ impl Config {
             seeds: Vec::new(),
             tags: Vec::new(),
             store: Store::memory(),
+            has_store: false,
             of_store: StoreSettings::default(),
             store_wait: Duration::from_secs(60),
             memory_clock: StoreClock::default(),
@@ -225,6 +228,12 @@ pub enum ConfigError {
         /// The name of the setting.
         what: &'static str,
     },
+    /// Neither the builder nor a setting names a store.
+    #[error(
+        "the node has no store; name one with `Mesh::on(Store::sqlite(\"jobs.db\"))`, `.store(..)` or \
+         the setting `store`, or use `Store::memory()` if its jobs may be lost when it stops"
+    )]
+    NoStore,
     /// The node would listen on a non-loopback address without requiring an encryption key.
     #[error(
         "{what}: {addr} is not a loopback address and the node does not require a key, so any \

@@ -319,6 +319,7 @@ impl Setting {
                 let store = text.parse::<Store>();
                 *at(config) =
                     store.map_err(|e| ConfigError::Other(format!("{}: {e}", self.key)))?;
+                config.has_store = true;
             }
             SettingField::Tags(at) => {
                 let tags = text.split(',').map(str::trim).filter(|tag| !tag.is_empty());
@@ -470,6 +471,7 @@ impl SettingField {
                     at(config).iter().map(|(name, slots)| quoted(&format!("{name}={slots}")));
                 format!("[{}]", caps.collect::<Vec<_>>().join(", "))
             }
+            Self::Store(_) if !config.has_store => return None,
             Self::Store(at) => quoted(&at(config).text()?),
             #[cfg(feature = "sqlite")]
             Self::Durability(at) => quoted(match at(config) {

@@ -6,15 +6,8 @@ use serde_json::json;
 
 use super::request::{ApiRequest, ApiResult, ok};
 use crate::node::Mesh;
-use crate::web::user::Principal;
 
-pub(super) async fn session(ApiRequest { page, caller, request, .. }: ApiRequest) -> ApiResult {
-    // Check a local client's token now to find its role. Authentication skipped that check, because
-    // local clients may view without a token.
-    let caller = match caller {
-        Principal::Local => page.access.check_token(&request).unwrap_or(Principal::Local),
-        caller => caller,
-    };
+pub(super) async fn session(ApiRequest { page, caller, .. }: ApiRequest) -> ApiResult {
     ok(Redacted::public(json!({
         "role": caller.role(),
         "user": caller.name(),

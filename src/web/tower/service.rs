@@ -58,7 +58,7 @@ impl DashboardService {
     /// `|it| it.get::<ConnectInfo<SocketAddr>>().map(|info| info.0)`.
     ///
     /// Without an address, the audit log has no `peer`, all clients share one limit on wrong tokens,
-    /// and [`Access::local`](crate::web::Access::local) requires its token even for viewing.
+    /// and [`Access::local`](crate::web::Access::local) requires its token even for `/metrics`.
     #[must_use]
     pub fn peer_addr(self, find: fn(&Extensions) -> Option<SocketAddr>) -> Self {
         Self { peer_addr: find, ..self }

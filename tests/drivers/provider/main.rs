@@ -50,8 +50,11 @@ async fn negotiated_ciphers() -> Vec<String> {
 
 #[tokio::test]
 #[allow(deprecated, reason = "many libraries call this builder")]
-async fn node_uses_the_only_tls_provider_that_is_compiled_in() {
-    assert_eq!(negotiated_ciphers().await, ["TLS_AES_256_GCM_SHA384"]);
+async fn node_asks_for_a_tls_provider_and_installs_none() {
+    let node = Mesh::on(Store::parse("postgres://postgres@127.0.0.1:1/postgres").unwrap());
+    let error = node.start_on_own_thread().await.unwrap_err().to_string();
+    assert!(error.contains("CryptoProvider::install_default"), "{error}");
+    assert!(CryptoProvider::get_default().is_none());
     // This would panic if meshwork had enabled a second provider.
     drop(rustls::ClientConfig::builder());
 }

@@ -55,8 +55,10 @@ pub(crate) struct Setup {
 
 impl Setup {
     pub(crate) fn builder(&self) -> MeshBuilder {
-        let mut builder =
-            Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(unless_unlinked(&self.seeds));
+        let mut builder = Mesh::builder(&self.name)
+            .store(Store::memory())
+            .bind("127.0.0.1:0")
+            .seeds(unless_unlinked(&self.seeds));
         if self.is_hurried {
             let period = Duration::from_millis(200);
             builder = builder.lease_term(LEASE).protocol_period(period).poll_interval(period);

@@ -148,7 +148,9 @@ async fn replay_after_every_step_finds_values_that_are_not_stored() {
 
 #[test_macros::actix]
 async fn blocking_handler_cannot_be_a_flow() {
-    let node = Mesh::builder("a").job_blocking(|Flow, _: FlowContext| Ok(String::new()));
+    let node = Mesh::builder("a")
+        .store(Store::memory())
+        .job_blocking(|Flow, _: FlowContext| Ok(String::new()));
     let error = TestMesh::start(node).await.err().unwrap().to_string();
     assert!(error.contains("cannot take a FlowContext"), "{error}");
 }

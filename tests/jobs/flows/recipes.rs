@@ -78,7 +78,12 @@ pub(super) fn node(log: &Log) -> MeshBuilder {
     };
     let resize =
         async |Resize(photo), cx: FlowContext| cx.sleep("work", MINUTE).await.map(|()| photo);
-    let node = Mesh::builder("a").data(log.clone()).job(refund).job(cancel).job(resize);
+    let node = Mesh::builder("a")
+        .store(Store::memory())
+        .data(log.clone())
+        .job(refund)
+        .job(cancel)
+        .job(resize);
     node.job(trip)
         .job(cancel_flight)
         .job(expense)

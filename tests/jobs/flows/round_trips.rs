@@ -112,6 +112,7 @@ async fn store_errors_do_not_bypass_the_round_trip_check_of_a_child_result() {
 #[test_macros::actix]
 async fn error_for_invalid_continuation_arguments_keeps_its_redactable_wording() {
     let node = Mesh::builder("a")
+        .store(Store::memory())
         .job(async |Divide(by), cx: FlowContext| cx.continue_with(&Divide(0.0 / by)).await);
     let test = TestMesh::start(node).await.unwrap();
     test.mesh().enqueue(Divide(0.0)).await.unwrap();

@@ -71,6 +71,7 @@ async fn signal_goes_to_the_tenant_of_its_sender_by_default() {
 #[test_macros::actix]
 async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
     let mesh = Mesh::builder("a")
+        .store(Store::memory())
         .job(async |_: Note| Ok(String::new()))
         .bind("127.0.0.1:0")
         .start()

@@ -57,7 +57,7 @@ async fn order(job: Order, cx: FlowContext) -> Result<(usize, usize), JobError> 
 }
 
 fn node(name: &str, log: &Script) -> MeshBuilder {
-    Mesh::builder(name).data(log.clone()).job(order)
+    Mesh::builder(name).store(Store::memory()).data(log.clone()).job(order)
 }
 
 #[test_macros::actix]
@@ -243,7 +243,7 @@ async fn the_last_progress_before_a_sleep_or_a_snooze_is_stored() {
         cx.sleep("nap", length).await?;
         cx.step("poll", async |_| Err(JobError::snooze(HOUR, "later"))).await
     }
-    let mesh = Mesh::builder("a").job(report).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).job(report).start().await.unwrap();
     for length in [HOUR, Duration::ZERO, HOUR] {
         let job = mesh.enqueue(Enqueue::new(&Order(length))).await.unwrap().id();
         let row = async || mesh.lookup(vec![job]).await.unwrap().remove(0);
@@ -317,7 +317,7 @@ async fn user_managed_step_transaction_requires_postgres_or_a_test_mesh() {
     assert_eq!(test.drain().await.succeeded, 1);
     assert_eq!(test.mesh().steps(ticket.id()).await.unwrap()[0].result.as_deref(), Some("[7]"));
 
-    let mesh = Mesh::builder("b").job(own).start().await.unwrap();
+    let mesh = Mesh::builder("b").store(Store::memory()).job(own).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Spread)).await.unwrap();
     let row = async || mesh.lookup(vec![ticket.id()]).await.unwrap().remove(0);
     eventually("the flow halts", async || row().await.state == JobState::Failed).await;

@@ -141,9 +141,9 @@ async fn valid_signal_replaces_a_malformed_one_in_a_mesh_of_two_nodes() {
 #[test_macros::actix]
 async fn undecodable_job_waits_for_a_node_with_a_newer_handler() {
     let log = Log::default();
-    let old = Mesh::builder("old").bind("127.0.0.1:0").job(async |Flow, cx: FlowContext| {
-        cx.receive::<Paid>("paid", HOUR).await.map(|_| "old".into())
-    });
+    let old = Mesh::builder("old").store(Store::memory()).bind("127.0.0.1:0").job(
+        async |Flow, cx: FlowContext| cx.receive::<Paid>("paid", HOUR).await.map(|_| "old".into()),
+    );
     let old = old.job_named(Note::NAME, async |Flow| Ok("old".into()), JobOptions::new());
     let store = shared_store();
     let old = old.store(store.clone()).start().await.unwrap();

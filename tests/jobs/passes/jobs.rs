@@ -24,6 +24,7 @@ fn passes(directory: &Path) -> PassesBuilder {
 fn node(directory: &Path) -> MeshBuilder {
     let options = || JobOptions::new().backoff(SOON, SOON);
     Mesh::builder("a")
+        .store(Store::memory())
         .passes(passes(directory))
         .job_in_workers::<Square>(options())
         .job_in_workers::<Abort>(options())
@@ -219,7 +220,8 @@ async fn job_is_retried_until_a_worker_joins() {
 
 #[test_macros::actix]
 async fn startup_fails_if_worker_process_handlers_lack_a_pass_configuration() {
-    let builder = Mesh::builder("a").job_in_workers::<Square>(JobOptions::new());
+    let builder =
+        Mesh::builder("a").store(Store::memory()).job_in_workers::<Square>(JobOptions::new());
     let error = builder.start().await.unwrap_err();
     assert!(matches!(error, StartError::NoPasses(_)));
     assert_eq!(
@@ -237,7 +239,8 @@ async fn failed_start_leaves_nothing_registered_in_pass_directory() {
     let left = PassHost::look(directory.path()).unwrap();
     assert_eq!((left.workers, left.clients), (vec![], vec![]));
 
-    let nowhere = Mesh::builder("a").passes(passes(Path::new("/dev/null/passes")));
+    let nowhere =
+        Mesh::builder("a").store(Store::memory()).passes(passes(Path::new("/dev/null/passes")));
     let error = nowhere.start().await.unwrap_err();
     assert!(
         error.to_string().starts_with("cannot create the directory /dev/null/passes: "),

@@ -29,11 +29,11 @@ async fn join_error_names_the_setting_that_differs_from_the_mesh() {
     let seed = one.gossip_addr().to_string();
     let other_store = refused(of("two", b.path()).seed(&seed)).await;
     assert!(other_store.contains(&seed) && other_store.contains("another store"), "{other_store}");
-    let memory = refused(Mesh::builder("two").seed(&seed)).await;
+    let memory = refused(Mesh::builder("two").store(Store::memory()).seed(&seed)).await;
     assert!(memory.contains("another store"), "{memory}");
     let other_name = refused(of("two", a.path()).mesh_name("another").seed(&seed)).await;
     assert!(other_name.contains("the mesh `meshwork`"), "the store says so: {other_name}");
-    let of_another = Mesh::builder("two").mesh_name("another").seed(&seed);
+    let of_another = Mesh::builder("two").store(Store::memory()).mesh_name("another").seed(&seed);
     let other_name = refused(of_another).await;
     assert!(other_name.contains("another name"), "the seed says so: {other_name}");
     let points = refused(of("two", a.path()).virtual_nodes(7).seed(&seed)).await;

@@ -23,7 +23,8 @@ async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
         .tenant(tenant.clone())
         .tenant(other)
         .store(store.clone());
-    let mesh = Mesh::builder("a").placement(placement).start().await.unwrap();
+    let mesh =
+        Mesh::builder("a").store(Store::memory()).placement(placement).start().await.unwrap();
     let page = serve(&mesh);
     await_response(&page, "/readyz", 200, "was given no seed").await;
     for (arbiter, live, words, ready) in [
@@ -44,7 +45,7 @@ async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
 async fn node_is_ready_if_it_is_its_own_only_seed() {
     let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seed = service.local_addr().unwrap().to_string();
-    let mesh = Mesh::builder("a").seed(seed).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).seed(seed).start().await.unwrap();
     let page = serve(&mesh);
     await_response(&page, "/readyz", 200, "no seed has answered").await;
     let relay = async {

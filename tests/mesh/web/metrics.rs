@@ -95,7 +95,7 @@ fn value(text: &str, series: &str) -> f64 {
 
 #[test_macros::actix]
 async fn every_metric_that_an_alert_uses_is_exported_before_the_first_job() {
-    let mesh = Mesh::builder("a").job(script).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).job(script).start().await.unwrap();
     // Wait for the first census here. A scrape would wait for it too, but that wait can time out on
     // a stalled machine.
     eventually("the store is counted", async || mesh.overview().await.counted_ms.is_some()).await;
@@ -145,7 +145,7 @@ async fn passes_are_counted() {
     let (folder, registry) = (tempfile::tempdir().unwrap(), PassRegistry::new());
     registry.register("echo", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
     let passes = Passes::builder(folder.path()).registry(registry).workers(2);
-    let mesh = Mesh::builder("a").passes(passes).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).passes(passes).start().await.unwrap();
     let page = serve(&mesh);
     for collected in [0.0, 1.0] {
         let text = ask(page.address(), "GET /metrics", &[]).await.1;

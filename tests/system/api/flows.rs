@@ -50,7 +50,7 @@ impl Handles<Line> for Diary {
 }
 
 pub(crate) fn node() -> MeshBuilder {
-    Mesh::builder("a").status_socket(None).actor::<Diary, Line>().job(
+    Mesh::builder("a").store(Store::memory()).status_socket(None).actor::<Diary, Line>().job(
         async |Relay(count), cx: FlowContext, job: JobContext| {
             job.progress(1, 2, "relaying");
             for n in 0..count {

@@ -54,12 +54,14 @@ async fn reconnecting_after_the_outcome_ends_the_event_stream() {
 
 #[test_macros::actix]
 async fn a_client_that_reconnects_gets_the_rest_of_the_output() {
-    let node = Mesh::builder("a").status_socket(None).job(async |Echo(value), cx: JobContext| {
-        for _ in 0..3 {
-            cx.emit(&value).await?;
-        }
-        Ok(value)
-    });
+    let node = Mesh::builder("a").store(meshwork::Store::memory()).status_socket(None).job(
+        async |Echo(value), cx: JobContext| {
+            for _ in 0..3 {
+                cx.emit(&value).await?;
+            }
+            Ok(value)
+        },
+    );
     let shop = Shop::serve(node.start().await.unwrap(), |access| access);
     let job = shop.api.run(json!({ "handler": "echo", "arguments": "\n\nid: 9" })).await;
     for (from, last, expected) in [

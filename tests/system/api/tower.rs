@@ -46,7 +46,13 @@ pub(crate) async fn nest(dashboard: &Dashboard) -> SocketAddr {
 }
 
 async fn start(access: Access) -> (Dashboard, SocketAddr) {
-    let mesh = Mesh::builder("a").status_socket(None).job(echo).start().await.unwrap();
+    let mesh = Mesh::builder("a")
+        .store(meshwork::Store::memory())
+        .status_socket(None)
+        .job(echo)
+        .start()
+        .await
+        .unwrap();
     let dashboard = Dashboard::new(&mesh, access).unwrap();
     let address = nest(&dashboard).await;
     (dashboard, address)

@@ -40,7 +40,10 @@ impl Handles<Add> for Counter {
 }
 
 fn node() -> MeshBuilder {
-    Mesh::builder("test").job(async |_: Mail| Ok(())).durable_actor::<Counter>()
+    Mesh::builder("test")
+        .store(Store::memory())
+        .job(async |_: Mail| Ok(()))
+        .durable_actor::<Counter>()
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ async fn hostile(Hostile(text): Hostile, cx: FlowContext) -> Result<(), JobError
 
 #[test_macros::actix]
 async fn hostile_text_is_escaped_and_fits_the_screen() {
-    let mesh = Mesh::builder(NAME).job(hostile).start().await.unwrap();
+    let mesh = Mesh::builder(NAME).store(Store::memory()).job(hostile).start().await.unwrap();
     let job = || {
         let job = Enqueue::new(&Hostile(NAME.repeat(8)));
         job.queue(NAME).tenant(NAME).key(NAME).limit(NAME)

@@ -197,7 +197,7 @@ async fn dashboard_shows_a_running_pass() {
         .register("resize", move |_| held.lock().unwrap().recv().map_err(|e| e.to_string()))
         .unwrap();
     let passes = Passes::builder(folder.path()).registry(registry).workers(1);
-    let mesh = Mesh::builder("a").passes(passes).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).passes(passes).start().await.unwrap();
     let page = meshwork_test_support::web::serve(&mesh);
     tab.open(&format!("http://{}/#passes", page.address())).await;
     let call = mesh.passes().unwrap().call(Pass::named("resize", b"".as_slice()));

@@ -47,7 +47,7 @@ pub(crate) fn failing(customer: &str, error: &str) -> Enqueue<Charge> {
 
 /// Returns a node of the shop. Every attempt fails on the node named `broken`.
 pub(crate) fn node(id: &str) -> MeshBuilder {
-    Mesh::builder(id).slots(2).job(handle)
+    Mesh::builder(id).store(Store::memory()).slots(2).job(handle)
 }
 
 /// Opens the node's page as an operator, and waits for the overview.

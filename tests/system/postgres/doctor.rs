@@ -205,14 +205,11 @@ fn the_printed_migrations_create_the_tables() {
     assert_eq!(server.ask("postgres", tables), "meshwork second");
     dir.assert_prints(0, &format!("meshwork migrate --db {db}"), "is up to date");
 
-    let later = dir.run(0, "meshwork migrate --print --from 1");
-    assert!(later.len() < dir.run(0, "cat usual.sql").len());
-    let said = dir.run(0, "meshwork migrate --print --from 1 --json");
-    let expected = json!({ "schema": "meshwork", "from": 1, "sql": later });
+    let said = dir.run(0, "meshwork migrate --print --json");
+    let expected = json!({ "schema": "meshwork", "sql": dir.run(0, "cat usual.sql") });
     assert_eq!(serde_json::from_str::<Value>(&said).unwrap(), expected);
-    assert!(!dir.run(0, "meshwork migrate --print --from 999").contains("CREATE"));
 
     dir.assert_prints(2, "meshwork migrate --print --db jobs.db", "jobs.db is a SQLite file");
-    dir.assert_prints(2, "meshwork migrate --from 1", "--print");
+    dir.assert_prints(2, "meshwork migrate --in-transaction", "--print");
     assert_eq!(dir.run(0, "ls"), "second.sql\nusual.sql\n");
 }

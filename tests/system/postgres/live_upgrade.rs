@@ -77,9 +77,9 @@ async fn until_any(observer: &Client, rows: &str) {
 }
 
 /// Runs the script of `meshwork migrate --print`, and returns its warnings or its error.
-async fn run_printed(role: &str, database: &str, from: usize) -> Result<String, String> {
+async fn run_printed(role: &str, database: &str) -> Result<String, String> {
     let script = SERVER.folder().join(format!("{database}.sql"));
-    std::fs::write(&script, migration_sql("meshwork", from)).unwrap();
+    std::fs::write(&script, migration_sql("meshwork")).unwrap();
     let mut psql = Command::new(Server::program("psql"));
     psql.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-d", &url(role, database), "-f"]).arg(script);
     let output = spawn_blocking(move || psql.output()).await.unwrap().unwrap();
@@ -149,7 +149,7 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
         // would time out while waiting for a vacuum.
         let is_done = async || {
             let ran = if is_printed {
-                run_printed("deployer", &name, version).await.map(drop)
+                run_printed("deployer", &name).await.map(drop)
             } else {
                 migrate(&options).await.map(drop).map_err(|e| e.to_string())
             };
@@ -251,12 +251,12 @@ async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_comm
         until_any(&observer, LOCK_WAITS).await;
         app.batch_execute(&uses(2, "blocker").join(";")).await.unwrap();
     };
-    let said = join(run_printed("postgres", &name, 2), work).await.0.unwrap_err();
+    let said = join(run_printed("postgres", &name), work).await.0.unwrap_err();
     assert!(said.contains("is in use by process") && said.contains("nightly"), "{said}");
     app.batch_execute("COMMIT").await.unwrap();
-    run_printed("postgres", &name, 2).await.unwrap();
+    run_printed("postgres", &name).await.unwrap();
     for from in 0..MIGRATIONS.len() {
-        let said = run_printed("postgres", &name, from).await.unwrap_err();
+        let said = run_printed("postgres", &name).await.unwrap_err();
         assert!(said.contains("but the database has version"), "{said}");
     }
 }

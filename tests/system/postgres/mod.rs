@@ -31,6 +31,7 @@ mod periodic;
 mod registration;
 mod relay;
 mod released;
+mod restores;
 mod schema;
 mod split;
 mod steps;

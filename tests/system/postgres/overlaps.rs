@@ -65,7 +65,7 @@ impl Scenario<'_> {
             schema,
             &job.affinity,
             &job.spec,
-false,
+            false,
         );
         own.push(id.await.unwrap());
     }

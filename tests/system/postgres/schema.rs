@@ -111,13 +111,13 @@ async fn new_store_rejects_a_latin1_database_but_accepts_sql_ascii() {
 async fn printed_sql_creates_a_schema_that_nodes_accept() {
     let database = database(&SERVER);
     let script = SERVER.folder().join(format!("{database}.sql"));
-    std::fs::write(&script, migration_sql("printed", 0)).unwrap();
+    std::fs::write(&script, migration_sql("printed")).unwrap();
     SERVER.load(&database, &script);
     let url = format!("{}&schema=printed", SERVER.url(&database));
     let known = MIGRATIONS.len();
     let migrated = migrate(&PostgresOptions::new(&url).unwrap()).await;
     assert_eq!(migrated, Ok(Migrated { from: known, to: known }));
-    assert_eq!(migration_sql("printed", known), "");
+    SERVER.load(&database, &script);
     work(&SERVER, &database, "printed", &url).await;
 }
 
@@ -127,7 +127,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
     // An upgrade keeps the overloads that it supersedes, because statements may still call them.
     let retired = "
-        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname ~ '^enqueue_v[12]$'";
+        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname ~ '^enqueue_v[0-9]$'";
     SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");
@@ -158,17 +158,14 @@ async fn script_for_migration_tools_runs_inside_their_transaction() {
             tokio_postgres::connect(&SERVER.url(&name), tokio_postgres::NoTls).await.unwrap();
         actix_rt::spawn(connection);
         tool.batch_execute("SET default_transaction_isolation = serializable").await.unwrap();
-        let mut run = async |from, commits| {
+        let mut run = async |commits| {
             let transaction = tool.transaction().await?;
-            transaction.batch_execute(&migration_sql_in_transaction("meshwork", from)).await?;
+            transaction.batch_execute(&migration_sql_in_transaction("meshwork")).await?;
             if commits { transaction.commit().await } else { transaction.rollback().await }
         };
-        run(from, false).await.unwrap();
-        let error = run((from + 1) % known, true).await.unwrap_err();
-        let error = error.as_db_error().unwrap().message();
-        assert!(error.ends_with(&format!("print it with --from {from}")), "{error}");
-        run(from, true).await.unwrap();
-        run(from, true).await.expect("a database that is up to date is left alone");
+        run(false).await.unwrap();
+        run(true).await.unwrap();
+        run(true).await.expect("a database that is up to date is left alone");
         assert_eq!(SERVER.ask(&name, "SELECT version FROM meshwork.store"), known.to_string());
         assert!(migrated_definitions(&name).await == new, "from version {from}");
     }
@@ -196,7 +193,7 @@ async fn public_migrate_prepares_each_store_without_an_actix_system() {
 /// PL/pgSQL checks only the syntax of a body, so it would accept a misspelled constant in a string.
 #[test]
 fn every_constant_of_the_sql_is_defined() {
-    for piece in migration_sql("meshwork", 0).split('{') {
+    for piece in migration_sql("meshwork").split('{') {
         let name = piece.split('}').next().unwrap();
         let is_constant = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
         assert!(name.is_empty() || !is_constant, "{name}");

@@ -173,7 +173,7 @@ async fn run(node: MeshBuilder) -> (Result<Outcome<[u32; 3]>, String>, String) {
 #[test_macros::actix]
 async fn transactional_steps_take_effect_once() {
     let expected = (Ok(Outcome::Succeeded([2, 2, 1])), "left own right".into());
-    assert_eq!(run(Mesh::builder("a").job(pay)).await, expected);
+    assert_eq!(run(Mesh::builder("a").store(Store::memory()).job(pay)).await, expected);
 }
 
 #[test_macros::actix]
@@ -202,7 +202,7 @@ async fn flow_halts_if_a_transactional_step_does_not_commit_its_result() {
             });
             own.await
         };
-        let (outcome, effects) = run(Mesh::builder("a").job(careless)).await;
+        let (outcome, effects) = run(Mesh::builder("a").store(Store::memory()).job(careless)).await;
         let error = outcome.expect_err(end);
         assert!(error.contains("`own` returned a statement that was not committed"), "{error}");
         assert_eq!(effects, expected);
@@ -240,7 +240,10 @@ async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_can
         }
         Ok([0; 3])
     };
-    assert_eq!(run(Mesh::builder("a").job(pay)).await, (Ok(Outcome::Cancelled), "first".into()));
+    assert_eq!(
+        run(Mesh::builder("a").store(Store::memory()).job(pay)).await,
+        (Ok(Outcome::Cancelled), "first".into())
+    );
 }
 
 #[test_macros::actix]
@@ -274,5 +277,8 @@ async fn transactional_steps_take_effect_once_despite_failed_tries() {
     };
     let options = JobOptions::new().backoff(Duration::from_millis(1), Duration::from_millis(1));
     let expected = (Ok(Outcome::Succeeded([3, 2, 2])), "left own right".into());
-    assert_eq!(run(Mesh::builder("a").job_with(pay, options)).await, expected);
+    assert_eq!(
+        run(Mesh::builder("a").store(Store::memory()).job_with(pay, options)).await,
+        expected
+    );
 }

@@ -429,7 +429,8 @@ async fn jobs_can_be_enqueued_with_plain_sql() {
 
 #[test_macros::actix]
 async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
-    let started = Mesh::builder("a").bind("127.0.0.1:0").job(add).start().await;
+    let started =
+        Mesh::builder("a").store(Store::memory()).bind("127.0.0.1:0").job(add).start().await;
     let error = started.err().map(|error| error.to_string()).unwrap();
     assert_eq!(
         error,
@@ -442,6 +443,6 @@ async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
 #[test_macros::actix]
 async fn startup_rejects_a_blocking_handler_that_takes_a_transaction() {
     let blocks = |_: Add, _: PgTransaction| -> Result<u32, JobError> { Ok(0) };
-    let started = Mesh::builder("a").job_blocking(blocks).start().await;
+    let started = Mesh::builder("a").store(Store::memory()).job_blocking(blocks).start().await;
     assert!(matches!(started, Err(StartError::BlockingTransaction(name)) if name == "add"));
 }

@@ -14,8 +14,8 @@ use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
-    ClaimDue, HandlersOf, Insert, Leases, NextDue, ReadIdentities, Release, Retake, SaveStep, StoreError,
-    StoreResult, Unserved,
+    ClaimDue, HandlersOf, Insert, Leases, NextDue, ReadIdentities, Release, Retake, SaveStep,
+    StoreError, StoreResult, Unserved,
 };
 
 use crate::jobs::messages::{Finished, RequestFailed};

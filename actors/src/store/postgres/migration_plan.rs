@@ -33,45 +33,43 @@ fn local_settings() -> String {
     )
 }
 
-/// Returns a `psql` script that upgrades `schema` from version `from`, which is 0 for a new schema.
-pub fn migration_sql(schema: &str, from: usize) -> String {
-    let to = MIGRATIONS.len();
-    if from >= to {
-        return String::new();
-    }
-    let script = format!("{}{}{}COMMIT;\n", begin(), guard(from), upgrade(MIGRATIONS, from));
-    in_schema(&format!("-- From schema version {from} to {to}.\n{script}"), schema)
+/// Returns a `psql` script that creates `schema`, or upgrades it from any older version.
+pub fn migration_sql(schema: &str) -> String {
+    in_schema(&format!("{}{}COMMIT;\n", begin(), from_any_version()), schema)
 }
 
 /// Returns a script like [`migration_sql`] that a migration tool can run inside its own transaction.
-///
-/// The script does nothing if the database already has the current version or a later one.
-pub fn migration_sql_in_transaction(schema: &str, from: usize) -> String {
-    if from >= MIGRATIONS.len() {
-        return String::new();
-    }
-    let script = include_str!("schema/upgrade/in_transaction.sql")
-        .replace("{from}", &from.to_string())
-        .replace("{to}", &MIGRATIONS.len().to_string())
-        .replace("{settings}", &local_settings())
-        .replace("{script}", &(guard(from) + &upgrade(MIGRATIONS, from)));
+pub fn migration_sql_in_transaction(schema: &str) -> String {
+    let script = include_str!("schema/upgrade/in_transaction.sql").to_owned() + &from_any_version();
     in_schema(&script, schema)
 }
 
-/// Returns a statement that fails unless the database has `version` and nobody else migrates it.
-fn guard(version: usize) -> String {
-    include_str!("schema/upgrade/guard.sql").replace("{from}", &version.to_string())
+/// Returns one statement that applies the migrations which the database lacks.
+fn from_any_version() -> String {
+    let apply = |(from, migration): (usize, &Migration)| {
+        let sql = migration.concat();
+        format!("    IF version <= {from} THEN EXECUTE $script$\n{sql}$script$; END IF;\n")
+    };
+    include_str!("schema/upgrade/any_version.sql")
+        .replace("{to}", &MIGRATIONS.len().to_string())
+        .replace("{settings}", &local_settings())
+        .replace("{first}", &before_migrations())
+        .replace("{last}", &after_migrations(MIGRATIONS.len()))
+        .replace("{migrations}\n", &MIGRATIONS.iter().enumerate().map(apply).collect::<String>())
+}
+
+fn before_migrations() -> String {
+    [include_str!("schema/upgrade/begin.sql"), include_str!("schema/upgrade/leases.sql")].concat()
+}
+
+fn after_migrations(to: usize) -> String {
+    let end = include_str!("schema/upgrade/end.sql");
+    format!("{end}\nUPDATE meshwork.store SET version = {to}, oldest = {to};\n")
 }
 
 /// Returns the statements that lead from version `from` to the newest one. They must share one
 /// transaction, because only the newest version has functions.
 pub(super) fn upgrade(migrations: &[Migration], from: usize) -> String {
-    format!(
-        "{}{}{}{}\nUPDATE meshwork.store SET version = {to}, oldest = {to};\n",
-        include_str!("schema/upgrade/begin.sql"),
-        include_str!("schema/upgrade/leases.sql"),
-        migrations[from..].concat().concat(),
-        include_str!("schema/upgrade/end.sql"),
-        to = migrations.len(),
-    )
+    [before_migrations(), migrations[from..].concat().concat(), after_migrations(migrations.len())]
+        .concat()
 }

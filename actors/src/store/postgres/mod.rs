@@ -60,6 +60,7 @@ use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::fair_queue::Account;
+use meshwork_protocol::store::flows::compensation::{DropCompensations, IsKeyUnwinding};
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
@@ -80,12 +81,11 @@ use meshwork_protocol::store::inspect::trace::{
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
-use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
@@ -429,7 +429,7 @@ tasks! {
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListQueues, WasQueueUsed, RetryJobs, Prune, ReadBursts;
     Bulk, Write: ReadOptions, ReadWaits, CheckRetry, CancelledDependants, Shrink, ListLimits;
-    Bulk, Write: ReadIdentities;
+    Bulk, Write: ReadIdentities, DropCompensations;
 }
 
 impl Handler<AnyCall> for PostgresStore {

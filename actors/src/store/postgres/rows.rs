@@ -38,6 +38,10 @@ pub(super) fn uuid(id: &JobId) -> Uuid {
     Uuid::from_bytes(*id.as_bytes())
 }
 
+pub(super) fn uuids(jobs: &[JobId]) -> Vec<Uuid> {
+    jobs.iter().map(uuid).collect()
+}
+
 pub(super) fn job_id(id: Uuid) -> JobId {
     JobId::from_bytes(id.into_bytes())
 }

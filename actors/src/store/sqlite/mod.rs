@@ -87,6 +87,14 @@ pub struct SqliteStore {
     is_admission_scheduled: bool,
 }
 
+/// Fails if the file, or the folder in which it would be created, is on another machine.
+fn refuse_remote(path: &Path) -> Result<(), OpenError> {
+    let absolute = std::path::absolute(path).unwrap_or_default();
+    let filesystem = absolute.ancestors().take(2).find_map(|it| Filesystem::of(it).ok());
+    let kind = filesystem.and_then(|it| it.medium.remote());
+    kind.map_or(Ok(()), |kind| Err(OpenError::NetworkFilesystem(path.into(), kind)))
+}
+
 impl SqliteStore {
     /// Opens the database at `path`, and creates it if the file is missing or empty.
     ///
@@ -95,14 +103,15 @@ impl SqliteStore {
     /// # Errors
     /// Returns an [`OpenError`] that names the remedy. The file is left unchanged.
     pub fn open(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
+        refuse_remote(path.as_ref())?;
         let database = Database::open(path.as_ref(), options)?;
         if let Ok(Filesystem { medium: Medium::Network(kind), .. }) = Filesystem::of(path.as_ref())
         {
             tracing::warn!(
                 kind,
                 runbook = "docs/runbook/stores.md#network-filesystem",
-                "the SQLite database is on a network filesystem, which can corrupt it; move it to \
-                 a local disk",
+                "the SQLite database may be on a network filesystem, which can corrupt it; if so, move \
+                 it to a local disk",
             );
         }
         Ok(Self {
@@ -122,6 +131,7 @@ impl SqliteStore {
     /// # Errors
     /// Returns an [`OpenError`] that names the remedy.
     pub fn open_shared(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
+        refuse_remote(path.as_ref())?;
         if options.upgrade {
             file::open::share(path.as_ref(), options)?;
         }

@@ -3,11 +3,11 @@
 use indexmap::IndexMap;
 
 use super::*;
-use crate::job::RetryPolicy;
 use crate::dispatch::bounds::STARTED_AHEAD_WAIT;
 use crate::dispatch::credit::ExecutorPace;
 use crate::dispatch::deque::fixtures::{at_ms, claimed, id, spec};
 use crate::id::FencingToken;
+use crate::job::RetryPolicy;
 use crate::job::{Claim, JobSpec, Overrides, Terms};
 use crate::store::{Holdings, StoreError};
 use crate::time::backoff::with_jitter;

@@ -44,12 +44,7 @@ fn question(Actor { known, .. }: &Actor, mismatch_hash: u64, job: &JobSpec) -> u
 impl Host {
     /// Returns a peer that can run `job` on a state with this mismatch. Returns `Some(None)` if
     /// there is no such peer, and `None` if the peers have not been asked.
-    fn reader(
-        &self,
-        actor: &Actor,
-        mismatch_hash: u64,
-        job: &JobSpec,
-    ) -> Option<Option<NodeId>> {
+    fn reader(&self, actor: &Actor, mismatch_hash: u64, job: &JobSpec) -> Option<Option<NodeId>> {
         if self.peers_for(job).next().is_none() {
             return Some(None);
         }
@@ -62,11 +57,7 @@ impl Host {
         self.mesh.router.peers().serving(HandlerQueue::of(job))
     }
 
-    pub(super) fn handle_state_mismatch(
-        &mut self,
-        actor: &mut Actor,
-        error: &str,
-    ) {
+    pub(super) fn handle_state_mismatch(&mut self, actor: &mut Actor, error: &str) {
         let (job, address) = (actor.batch.messages[0].spec.clone(), actor.key.key.clone());
         // A peer's answer about one state applies to all states with the same error.
         let mismatch_hash = xxh3_64(error.as_bytes());

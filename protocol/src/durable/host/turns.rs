@@ -216,7 +216,9 @@ impl Host {
                 let same = actor.arrived.take_if(|it| it.claim() == job.claim());
                 let permit = same.map_or(job.permit, |it| it.permit);
                 let mut job = ClaimedJob { permit, ..job };
-                job.end_retries_after(self.config.policies.get(&job.spec.handler).and_then(|it| it.period));
+                job.end_retries_after(
+                    self.config.policies.get(&job.spec.handler).and_then(|it| it.period),
+                );
                 actor.leader = Some(job.into());
             }
             NextWork::Timer { spec, late, is_alone } => {
@@ -280,8 +282,7 @@ impl Host {
 
     /// Chooses the messages of the actor's next turn.
     fn choose_batch(&self, actor: &Actor, first: &JobSpec) -> TurnBatch {
-        let max =
-            if actor.known.alone > 0 || first.runs_once() { 1 } else { TURN_MESSAGES_MAX };
+        let max = if actor.known.alone > 0 || first.runs_once() { 1 } else { TURN_MESSAGES_MAX };
         let may_join = |job: &JobSpec, len: usize| {
             len == 0
                 || (len < max

@@ -73,8 +73,10 @@ impl Journal {
                 AttemptEnd::Snoozed { reason: error, delay: after.unwrap_or_default() }
             }
         };
-        let since_ms = self.current_backoff(name).and_then(|it| it.state.since_ms).unwrap_or(unix_ms);
-        let (number, failing_for) = (self.try_number(name), Duration::from_millis(unix_ms.saturating_sub(since_ms)));
+        let since_ms =
+            self.current_backoff(name).and_then(|it| it.state.since_ms).unwrap_or(unix_ms);
+        let (number, failing_for) =
+            (self.try_number(name), Duration::from_millis(unix_ms.saturating_sub(since_ms)));
         let max = retries::limit(rule.max_attempts, Some(rule.period), number, failing_for);
         // The derived id gives each step its own jitter.
         let (failures, delay, error) =
@@ -95,7 +97,8 @@ impl Journal {
         }
         let serial = self.history.backoffs.get(name).map_or(0, |it| it.state.serial + 1);
         let since_ms = (failures == number).then_some(since_ms);
-        let state = RetryState { step: name.into(), serial, run: self.run, failures, since_ms, error };
+        let state =
+            RetryState { step: name.into(), serial, run: self.run, failures, since_ms, error };
         let mut request = state.request(claim, delay);
         // This node can decode the flow, so delete the deadlines stored by nodes that could not.
         // The next such node then gets a new deadline for passing the flow on.

@@ -52,7 +52,9 @@ struct Lenient {
 type Checked = Result<bool, String>;
 
 /// Decodes `object` as a `T` in every kind of container. Returns each path to it, with the result.
-fn everywhere<T: Ord + Serialize + DeserializeOwned>(object: &Value) -> [(&'static str, Checked); 8] {
+fn everywhere<T: Ord + Serialize + DeserializeOwned>(
+    object: &Value,
+) -> [(&'static str, Checked); 8] {
     fn check<T: Serialize + DeserializeOwned>(json: &Value) -> Checked {
         let whole = Whole::<T>::decode(&json.to_string());
         whole.map(|it| it.has_removed).map_err(|error| error.to_string())
@@ -106,7 +108,10 @@ fn declarations_allow_a_field_to_be_dropped_in_every_container() {
 fn untyped_values_have_no_unknown_fields() {
     let json = r#"{"b": {"x": 1.50}, "a": [{"y": 2}]}"#;
     assert_eq!(decode_whole::<Box<RawValue>>(json).unwrap().get(), json);
-    assert_eq!(decode_whole::<Value>(json).unwrap(), json!({ "a": [{ "y": 2 }], "b": { "x": 1.5 } }));
+    assert_eq!(
+        decode_whole::<Value>(json).unwrap(),
+        json!({ "a": [{ "y": 2 }], "b": { "x": 1.5 } })
+    );
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Invariant for AttemptLimit {
             *begun += 1;
             let most = match job.spec.terms.at_most_once {
                 true => 1,
-                false => job.spec.max_attempts + *uncounted,
+                false => job.spec.max_attempts.saturating_add(*uncounted),
             };
             if *begun > most {
                 return Err(format!("{} is begun {begun} times of {most}", job.spec.id));

@@ -6,12 +6,12 @@ use super::actor_shard::SimActorShard;
 use super::actors::Actors;
 use super::ledger::{Ledger, Version};
 use super::{JobKind, Jobs, Message, NodePart, Output, Refused, SimStoreCall, ToActors, ToDeque};
-use crate::job::HandlerRetries;
 use crate::dispatch::notice::Notice;
 use crate::dispatch::placement::RunsAt;
 use crate::dispatch::{deque, lease, outcomes, steal};
 use crate::durable::host::{Effect, Event, Input};
 use crate::durable::{Host, HostConfig, HostFrame, Reply};
+use crate::job::HandlerRetries;
 use crate::machine::Machine;
 use crate::store::Release;
 use crate::time::Instant;
@@ -29,7 +29,12 @@ impl Jobs {
         let config = HostConfig {
             known: names.iter().map(|name| (name.clone(), at(name))).collect(),
             types: names.iter().map(|name| (name.clone(), Ledger::NAME.into())).collect(),
-            policies: names.iter().map(|name| (name.clone(), HandlerRetries { policy: self.config.retry, period: None })).collect(),
+            policies: names
+                .iter()
+                .map(|name| {
+                    (name.clone(), HandlerRetries { policy: self.config.retry, period: None })
+                })
+                .collect(),
             sharing: self.config.sharing.clone(),
             polling: self.config.polling,
             affinity_wait: self.config.deque.affinity_wait,

@@ -28,6 +28,7 @@ mod stealer;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::actors::Actors;
 pub use self::attempt_script::{AttemptAction, AttemptScript};
@@ -41,7 +42,6 @@ pub use self::messages::{
 pub use self::output::{Output, Refused};
 pub use self::periodic::Periodic;
 pub use self::runner::HandlerPoll;
-use crate::job::HandlerRetries;
 use crate::dispatch::deque::{
     DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
 };
@@ -55,6 +55,7 @@ use crate::dispatch::roles::PeerProfile;
 use crate::dispatch::steal::{self, RateLimit, StealConfig, Thief};
 use crate::fair::Sharing;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use crate::job::HandlerRetries;
 use crate::job::handlers::HandlerSet;
 use crate::job::{JobSpec, RetryPolicy};
 use crate::machine::Machine;

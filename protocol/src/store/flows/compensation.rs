@@ -61,6 +61,28 @@ impl Request for IsKeyUnwinding {
     type Response = bool;
 }
 
+/// Drops the registered compensations of flows and of their attached descendants, so that cancelling
+/// the flows undoes nothing. Compensations that are already enqueued stay.
+#[derive(Clone, Debug)]
+pub struct DropCompensations {
+    /// The ids of the flows. Unknown and finished ones are ignored.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for DropCompensations {
+    type Response = ();
+}
+
+/// Applies [`DropCompensations`] to one unfinished flow.
+///
+/// # Errors
+/// Returns any error from the database.
+pub fn drop_for_family<R: CompensationRows>(rows: &mut R, seq: R::Seq) -> Result<(), R::Error> {
+    let descendants =
+        members(rows, rows.attached_children(seq)?)?.into_iter().filter_map(|it| it.0);
+    descendants.chain([seq]).try_for_each(|member| rows.drop_compensations(member))
+}
+
 /// A descendant's seq, or `None` if it was deleted, and its id.
 pub type Descendant<Seq> = (Option<Seq>, JobId);
 

@@ -15,7 +15,7 @@
 //! | A job arrives otherwise. | The job begins a burst. |
 //! | The front leader [waits for a retry](yields), and a burst is behind it. | The bursts merge under the newer leader. |
 //! | A leader finishes. | The jobs of its burst get the leader's outcome, and the next burst moves to the front. |
-//! | A leader reaches the front. | It replaces the older dead leaders of its key. They stay dead, but a [manual retry](crate::store::RetryJobs) can no longer run their arguments. |
+//! | A leader reaches the front. | It replaces the older dead and cancelled leaders of its key. They keep their outcome, but a [manual retry](crate::store::RetryJobs) can no longer run their arguments. |
 //! | A finished leader is manually retried. | The jobs that share its outcome are retried too, and join its new burst. |
 //! | A replaced job is manually retried after its replacement has succeeded. | It gets that result, so that its dependants can be retried. |
 //!

@@ -118,9 +118,9 @@ impl fmt::Display for RetryRefusal {
                  it and they have finished, or rewind that job instead. Cancelling it can fail \
                  a flow that waits for it; see \"Rewinding\" in docs/flows/long-lived.md"
             ),
-            Self::RunsOnce => f.write_str(
-                "it may run only once; check its effect, and then retry it by its id",
-            ),
+            Self::RunsOnce => {
+                f.write_str("it may run only once; check its effect, and then retry it by its id")
+            }
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \
                  running",

@@ -30,7 +30,7 @@ fn order(rng: &mut fastrand::Rng, has_limits: bool) -> JobPlan {
         priority: i16::try_from(rng.u32(0..3)).expect("a small number"),
         due_after: if rng.u32(0..6) == 0 { ms(rng.u64(0..3_000)) } else { Duration::ZERO },
         by_wall_clock: rng.u32(0..4) == 0,
-        max_attempts: rng.u32(1..4),
+        max_attempts: [1, 2, 3, meshwork_protocol::job::retries::UNCOUNTED][rng.usize(..4)],
         pinned: rng.u32(0..10) == 0,
         kind: if rng.u32(0..10) == 0 { JobKind::Rare } else { JobKind::Common },
         terms: Terms {

@@ -5,7 +5,7 @@
 //! it. A job with a missing prerequisite is held back in the [`ImportBacklog`], and is rejected if
 //! the prerequisite is still missing when the input ends.
 
-use std::collections::{BTreeMap, HashSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,7 +16,9 @@ use indicatif::ProgressBar;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
-use meshwork_protocol::store::{JobIdentity, ReadIdentities, Insert, Inserted, Lookup, StoreError, StoreResult};
+use meshwork_protocol::store::{
+    Insert, Inserted, JobIdentity, Lookup, ReadIdentities, StoreError, StoreResult,
+};
 use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::mpsc::Receiver;
 
@@ -185,7 +187,9 @@ impl ImportWriter<'_> {
         }
         for (entry, outcome) in entries.iter().zip(outcomes) {
             self.released.remove(&entry.location.position());
-            let checked = stored.get(&entry.job.spec.id).map(|it| JobIdentity::of(&entry.job.spec).check_repeats(it));
+            let checked = stored
+                .get(&entry.job.spec.id)
+                .map(|it| JobIdentity::of(&entry.job.spec).check_repeats(it));
             if let Some(Err(taken)) = checked {
                 self.skip(entry.location, &taken.to_string());
                 continue;

@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 fn read(bytes: &[u8]) -> Result<MeshBuilder, SettingError> {
     let mut file = NamedTempFile::new().expect("a temporary file");
     file.write_all(bytes).expect("room for it");
-    Mesh::builder("node").settings_file(file.path())
+    Mesh::builder("node").store(meshwork::Store::memory()).settings_file(file.path())
 }
 
 fuzz_target!(|bytes: &[u8]| {

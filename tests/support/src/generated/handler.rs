@@ -90,7 +90,11 @@ pub fn node(world: &World) -> MeshBuilder {
         Ok(())
     };
     let options = JobOptions::new().max_attempts(20);
-    Mesh::builder("a").data(world.clone()).job_with(flow, options).job(record)
+    Mesh::builder("a")
+        .store(Store::memory())
+        .data(world.clone())
+        .job_with(flow, options)
+        .job(record)
 }
 
 const INSTANT: Work = Work::Flaky { ms: 0, failures: 0 };

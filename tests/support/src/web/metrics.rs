@@ -10,7 +10,7 @@ use crate::wait::eventually;
 /// Runs one job for each of 300 tenants. Returns the node, its dashboard server and the text of
 /// `/metrics`.
 pub async fn scrape() -> (Mesh, Serving, String) {
-    let mesh = Mesh::builder("a").job(script).start().await.unwrap();
+    let mesh = Mesh::builder("a").store(Store::memory()).job(script).start().await.unwrap();
     let odd = Enqueue::new(&Script(Some("no".into()), 0)).tenant("\"},\\");
     let jobs = (1..300).map(|n| Enqueue::new(&Script(None, n)).tenant(format!("t{n}")));
     mesh.enqueue_all([odd.clone()].into_iter().chain(jobs)).await.unwrap();

@@ -4,9 +4,11 @@
 pub mod metrics;
 pub mod synthetic_mesh;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Mutex;
 
 use meshwork::prelude::*;
 use meshwork::web::{Access, Dashboard, Listener, Serving};
@@ -52,7 +54,7 @@ impl Running {
             );
         }
         let url = said.split_whitespace().last().unwrap().to_owned();
-        Self { process, stdout, address: url.split('/').nth(2).unwrap().parse().unwrap(), url }
+        Self { process, stdout, address: follow_link(&url), url }
     }
 
     pub fn open_files(&self) -> usize {
@@ -75,13 +77,35 @@ impl Running {
 
 pub fn serve(mesh: &Mesh) -> Serving {
     let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
-    meshwork::web::serve(&Dashboard::new(mesh, Access::local()).unwrap(), listener).unwrap()
+    let page =
+        meshwork::web::serve(&Dashboard::new(mesh, Access::local()).unwrap(), listener).unwrap();
+    follow_link(&page.url());
+    page
 }
 
-/// Sends `METHOD /path` with `headers`, adding a `Host` header if there is none.
+/// The generated token of each server whose link a test has followed.
+static LINKED: Mutex<BTreeMap<SocketAddr, Option<String>>> = Mutex::new(BTreeMap::new());
+
+/// A header that keeps [`send`] from adding the token of the server's link.
+pub const ANONYMOUS: &str = "X-Anonymous: 1";
+
+/// Returns the address in a printed link, and remembers its token for reading.
+pub fn follow_link(url: &str) -> SocketAddr {
+    let address = url.split('/').nth(2).unwrap().parse().unwrap();
+    let token = url.split_once("#token=").map(|it| format!("Authorization: Bearer {}", it.1));
+    LINKED.lock().unwrap().insert(address, token);
+    address
+}
+
+/// Sends `METHOD /path` with `headers`, adding a `Host` header if there is none. A `GET` without a
+/// credential gets the token of [the server's link](follow_link).
 pub async fn send(to: SocketAddr, request: &str, headers: &[&str]) -> TcpStream {
+    let has_own = headers.iter().any(|it| it.starts_with("Authorization:") || *it == ANONYMOUS);
+    let token = LINKED.lock().unwrap().get(&to).cloned().flatten();
+    let token = token.as_deref().filter(|_| request.starts_with("GET ") && !has_own);
     let host = (!headers.iter().any(|it| it.starts_with("Host:"))).then_some("Host: localhost");
-    let headers: String = headers.iter().chain(&host).map(|it| format!("{it}\r\n")).collect();
+    let headers: String =
+        headers.iter().chain(&host).chain(&token).map(|it| format!("{it}\r\n")).collect();
     let mut stream = TcpStream::connect(to).await.unwrap();
     // The server may reject an oversized request before it is fully sent.
     let _ = stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n").as_bytes()).await;

@@ -71,7 +71,7 @@ impl Source for SyntheticMesh {
 
 /// Serves the dashboard on a free port of the loopback interface.
 pub async fn serve() -> Serving {
-    let mesh = Mesh::builder("a").start().await.unwrap();
+    let mesh = Mesh::builder("a").store(meshwork::Store::memory()).start().await.unwrap();
     let mut samples = vec![mesh.sample(); 64];
     for (n, sample) in samples.iter_mut().enumerate() {
         sample.node = NodeId::new(format!("node-{n:02}")).unwrap();
@@ -81,5 +81,9 @@ pub async fn serve() -> Serving {
         Overviews::new(crate::stores::Subject::memory().store.clone(), Default::default);
     let crowd = Arc::new(SyntheticMesh(mesh, Mutex::new(samples), Arc::new(ring), overviews));
     let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
-    meshwork::web::serve(&Dashboard::of_source(crowd, Access::local()).unwrap(), listener).unwrap()
+    let page =
+        meshwork::web::serve(&Dashboard::of_source(crowd, Access::local()).unwrap(), listener)
+            .unwrap();
+    super::follow_link(&page.url());
+    page
 }

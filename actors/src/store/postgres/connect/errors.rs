@@ -40,8 +40,9 @@ pub(in super::super) fn report_shortage(error: &str) {
 
 /// Substrings of PgBouncer messages that mean the server is unavailable. The error code is not
 /// enough, because PgBouncer uses the same code for its own errors and for forwarded login errors.
-const POOLER_OUTAGES: [&str; 10] = [
+const POOLER_OUTAGES: [&str; 11] = [
     "cannot connect",
+    "client connections exceeded",
     "conn crashed",
     "connection slots",
     "is disabled",
@@ -145,6 +146,8 @@ mod tests {
             ("query_wait_timeout", true),
             ("server login has been failing, try again later (server_login_retry)", true),
             ("server conn crashed?", true),
+            ("client connections exceeded (max_db_client_connections)", true),
+            ("client connections exceeded (max_user_client_connections)", true),
             ("database \"app\" is disabled", true),
             ("sorry, too many clients already", true),
             ("the database system is starting up", true),

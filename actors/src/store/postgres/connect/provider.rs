@@ -14,15 +14,10 @@ pub(super) fn provider() -> Result<Arc<CryptoProvider>, String> {
     Ok(Arc::new(rustls::crypto::ring::default_provider()))
 }
 
-/// Returns the crypto provider that the application has installed. If there is none, returns the
-/// provider that rustls's Cargo features select.
+/// Returns the crypto provider that the application has installed.
 #[cfg(not(feature = "postgres"))]
-#[allow(deprecated, reason = "no other function applies the features of rustls")]
 pub(super) fn provider() -> Result<Arc<CryptoProvider>, String> {
-    // Only a config builder selects a provider from rustls's Cargo features. The builder panics
-    // unless they enable exactly one provider.
-    let provider = || rustls::ClientConfig::builder().crypto_provider().clone();
-    std::panic::catch_unwind(provider).map_err(|_| {
+    CryptoProvider::get_default().cloned().ok_or_else(|| {
         "rustls has no default provider; call `CryptoProvider::install_default` before connecting, \
          or enable meshwork's feature `postgres`"
             .to_owned()

@@ -1,6 +1,7 @@
 //! PostgreSQL's statements for steps, mailboxes, families and compensation.
 
 pub(super) mod children;
+mod compensation;
 pub(super) mod family;
 pub(super) mod mailbox;
 pub(super) mod resume;

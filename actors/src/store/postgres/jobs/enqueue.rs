@@ -120,7 +120,8 @@ pub async fn insert_batch(
     place: impl Fn(UntypedEnqueue) -> (NodeId, JobSpec),
 ) -> Result<Tickets, EnqueueError> {
     let requests = checked_requests(batch)?;
-    let chosen: HashSet<JobId> = requests.iter().filter(|it| it.has_chosen_id()).map(|it| it.id).collect();
+    let chosen: HashSet<JobId> =
+        requests.iter().filter(|it| it.has_chosen_id()).map(|it| it.id).collect();
     let jobs = requests.into_iter().map(place);
     let jobs = jobs.map(|(affinity, job)| Ok((affinity, checked_job(job)?)));
     let mut jobs = jobs.collect::<Result<Vec<_>, EnqueueError>>()?;

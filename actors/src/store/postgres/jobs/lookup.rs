@@ -1,6 +1,5 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{HandlerName, Tenant};
 use meshwork_protocol::job::progress::Progress;
@@ -82,23 +81,5 @@ impl Read for ReadIdentities {
             })
         };
         rows.iter().map(identity).collect()
-    }
-}
-
-/// A flow that has not been settled yet has registered compensations in place of undo waits.
-const IS_KEY_UNWINDING: &str = "
-    SELECT FROM meshwork.job_states s
-    WHERE s.unique_of = $1 AND s.tenant = $2 AND s.unique_key = $3 AND s.state IN ({DEAD}, {CANCELLED}) AND s.has_steps AND (
-        EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = s.id OFFSET 0)
-        OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND {IS_COMPENSATION(m.source)} AND m.ready_ms IS NULL OFFSET 0)
-    ) LIMIT 1";
-
-impl Read for IsKeyUnwinding {
-    fn query(&self) -> Query<'_> {
-        query!(IS_KEY_UNWINDING, self.handler.as_str(), self.tenant.as_str(), &*self.key)
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<bool, RowError> {
-        Ok(!rows.is_empty())
     }
 }

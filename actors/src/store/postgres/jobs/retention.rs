@@ -69,7 +69,7 @@ macro_rules! delete {
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
     steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
-    leaders AS (DELETE FROM meshwork.debounced WHERE $1 = {DEAD} AND job = ANY (ARRAY(SELECT id FROM old))),
+    leaders AS (DELETE FROM meshwork.debounced WHERE $1 <> {SUCCEEDED} AND job = ANY (ARRAY(SELECT id FROM old))),
     noted AS (
         UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
         WHERE (SELECT max(finished_ms) FROM old) > (SELECT meshwork.unix_ms() - 45000)

@@ -24,7 +24,7 @@ use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::maintenance::{catch_up, followed, tidy};
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
-use crate::store::postgres::rows::{RowError, job_id, unsigned, uuid};
+use crate::store::postgres::rows::{RowError, job_id, unsigned, uuid, uuids};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
@@ -104,10 +104,6 @@ const DEPENDANTS: &str = "
             SELECT s.seq, s.id FROM meshwork.job_states s WHERE s.id = p.job AND s.state + 0 = {CANCELLED} AND s.cause = {PREREQUISITE_FAILED} OFFSET 0
         ) s LIMIT $2
     ) s ORDER BY s.seq";
-
-fn uuids(jobs: &[JobId]) -> Vec<Uuid> {
-    jobs.iter().map(uuid).collect()
-}
 
 fn candidate(row: &Row) -> Result<RetryCandidate, RowError> {
     let nths = row.try_get::<_, Option<Vec<i32>>>(7)?.unwrap_or_default();

@@ -75,7 +75,7 @@ impl Task for SwapSchedule {
                     conn.run([query!(SET_LOCK_TIMEOUT, KEY_LOCK_WAIT.as_millis().to_string())])
                         .await?;
                 }
-                let stored = insert(&conn.raw.client, schema, affinity, spec).await?;
+                let stored = insert(&conn.raw.client, schema, affinity, spec, false).await?;
                 if stored != spec.id {
                     conn.commit(&[query!(UNDO)]).await?;
                     return Ok(Swapped::KeyHeld(stored));

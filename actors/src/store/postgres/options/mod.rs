@@ -185,6 +185,14 @@ impl PostgresOptions {
         Ok(self)
     }
 
+    /// Selects another database on the same server, such as the one that a test has created.
+    #[must_use]
+    pub fn with_database(mut self, name: &str) -> Self {
+        self.url = syntax::with_parameter(&self.url, "dbname", Some(name));
+        self.config.dbname(name);
+        self
+    }
+
     /// Reads the password from a file for each new connection, so that the password can be rotated
     /// without a restart. The file holds only the password, and a final line break is ignored.
     ///

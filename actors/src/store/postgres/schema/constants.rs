@@ -45,6 +45,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "UNFINISHED" => &"0, 1, 2, 5",
         "FINISHED" => &"4, 6, 7",
 
+        "RESTORE_KEY" => &store::restore::RESTORE_KEY,
+
         // The `max_attempts` of a job that is retried for a time.
         "UNCOUNTED" => &meshwork_protocol::job::retries::UNCOUNTED,
 

@@ -45,6 +45,11 @@ CREATE TABLE meshwork.store (
     PRIMARY KEY (id)
 );
 
+-- One row that holds its own `xmin`. Only a logical copy, such as a restored dump, changes that. The table has no key, so
+-- that `pg_repack` skips it.
+CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
+ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
+
 -- =====================================================================================================================
 -- Jobs
 -- =====================================================================================================================

@@ -27,6 +27,10 @@ BEGIN
         -- The trigger notes any remaining rules in the new row.
         UPDATE meshwork.limits SET scope = scope;
     END IF;
+    IF found >= 6 THEN
+        -- Such tables are a copy, so this row matches no `xmin`.
+        INSERT INTO meshwork.provenance (written_by) VALUES (-1);
+    END IF;
     IF found >= 5 THEN
         UPDATE meshwork.store SET oldest = CASE found WHEN 5 THEN 4 ELSE found END;
     END IF;

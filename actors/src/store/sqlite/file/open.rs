@@ -87,6 +87,13 @@ pub enum OpenError {
     #[error("cannot open {}: the directory {} does not exist; create it first", path.display(), folder.display())]
     #[allow(missing_docs, reason = "named in the message")]
     NoFolder { path: PathBuf, folder: PathBuf },
+    /// The file is on a network filesystem of the given type.
+    #[error(
+        "{} is on {_1}, whose locks and shared memory can corrupt a SQLite database; move it to a local \
+         disk, or use PostgreSQL",
+        _0.display()
+    )]
+    NetworkFilesystem(PathBuf, &'static str),
     /// The path is a directory.
     #[error("{} is a directory; name a file in it, such as {}", _0.display(), _0.join("jobs.db").display())]
     Folder(PathBuf),

@@ -1,7 +1,8 @@
 //! SQLite's rows for the rules of [compensation](meshwork_protocol::store::flows::compensation).
 
-use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
+use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
+use meshwork_protocol::store::flows::compensation::{DropCompensations, drop_for_family};
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::JobId;
@@ -236,5 +237,25 @@ impl Operation for IsKeyUnwinding {
             }
         }
         Ok(Ok(false))
+    }
+}
+
+const UNFINISHED_SEQ: &str = sql!("
+    SELECT s.seq FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN " UNFINISHED);
+
+impl Operation for DropCompensations {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        for job in &self.jobs {
+            let seq = tx
+                .connection
+                .prepare_cached(UNFINISHED_SEQ)?
+                .query_row([job.as_bytes()], |row| row.get(0));
+            if let Some(seq) = seq.optional()? {
+                drop_for_family(&mut CompensationTx(tx), seq)?;
+            }
+        }
+        Ok(Ok(()))
     }
 }

@@ -128,7 +128,11 @@ impl Operation for Continue {
             return Ok(Ok(refusal));
         }
         tx.connection.prepare_cached(RESTART)?.execute((seq, number(tx.now.monotonic_ms), 0))?;
-        tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((seq, &self.arguments, stored.fresh_run == 1))?;
+        tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((
+            seq,
+            &self.arguments,
+            stored.fresh_run == 1,
+        ))?;
         self.unseen.iter().try_for_each(|wait| withdraw(tx, seq, wait, number(token)))?;
         for sql in START_AFRESH {
             tx.connection.prepare_cached(sql)?.execute([seq])?;

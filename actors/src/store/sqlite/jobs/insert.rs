@@ -174,7 +174,7 @@ fn insert(
         is_started.then_some(number(tx.now.unix_ms)),
         spec.is_message(),
         spec.terms.named_by.as_ref().map(|it| it.0.as_bytes()),
-        spec.terms.named_by.map(|it| it.1),
+        spec.terms.named_by.as_ref().map(|it| it.1),
     ])?;
     timers::inserted(tx, seq, spec, due)?;
     debounce::inserted(tx, seq, spec)?;

@@ -42,12 +42,16 @@ macro_rules! is_needed_by_retry {
 }
 
 /// Selects old finished jobs, except prerequisites of unfinished jobs and those that a retry needs.
-pub(crate) const OLD: &str = concat!(sql!("
+pub(crate) const OLD: &str = concat!(
+    sql!("
     SELECT finished_ms, seq FROM job_states INDEXED BY ended
     WHERE state = ?1 AND is_message = ?5 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
         WHERE p.awaited = job_states.seq AND w.state IN " UNFINISHED "
-    ) AND NOT "), is_needed_by_retry!(), " ORDER BY finished_ms LIMIT ?4");
+    ) AND NOT "),
+    is_needed_by_retry!(),
+    " ORDER BY finished_ms LIMIT ?4"
+);
 
 /// Selects finished jobs: messages to actors if `$is_message` is 1, and all other jobs if it is 0.
 macro_rules! ended {
@@ -62,9 +66,12 @@ macro_rules! ended {
 }
 
 pub(crate) const ENDED: &str = concat!(ended!(0), " UNION ALL ", ended!(1), " ORDER BY 1, 5");
-const IS_OLD: &str = concat!("
+const IS_OLD: &str = concat!(
+    "
     SELECT is_message, finished_ms FROM job_states
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3 AND NOT ", is_needed_by_retry!());
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3 AND NOT ",
+    is_needed_by_retry!()
+);
 const REMOVE: [&str; 4] = [
     // This table is usually empty, in which case `iif` avoids parsing the JSON list of seqs.
     "DELETE FROM meshwork_dead_undos WHERE seq IN (

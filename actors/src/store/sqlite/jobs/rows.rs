@@ -68,7 +68,9 @@ pub(crate) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
         token: FencingToken(unsigned(row, 0)?),
         attempt: attempts.saturating_add(1),
         due_for: Duration::from_millis(tx.now.monotonic_ms.saturating_sub(due_ms)),
-        failing_for: Duration::from_millis(failing_ms.map_or(0, |ms| tx.now.monotonic_ms.saturating_sub(ms.unsigned_abs()))),
+        failing_for: Duration::from_millis(
+            failing_ms.map_or(0, |ms| tx.now.monotonic_ms.saturating_sub(ms.unsigned_abs())),
+        ),
         started_in: None,
         is_suspect: row.get(23)?,
         permit: Permit::None,

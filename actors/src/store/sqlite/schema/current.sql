@@ -210,9 +210,9 @@ CREATE INDEX behind ON job_states (due_by) WHERE state = 0 AND due_by >= 2;
 -- The unfinished jobs of each debounce key, with replaced jobs apart from the leaders that run in their place.
 CREATE INDEX meshwork_bursts ON job_states (debounce_key, replaced_by IS NULL, burst)
     WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5);
--- The dead debounced jobs that no newer job has replaced.
-CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key)
-    WHERE burst IS NOT NULL AND state = 6 AND replaced_by IS NULL;
+-- The dead and cancelled debounced jobs that no newer job has replaced.
+CREATE INDEX meshwork_failed_leaders ON job_states (debounce_key)
+    WHERE burst IS NOT NULL AND state IN (6, 7) AND replaced_by IS NULL;
 -- The jobs that wait for their handler's defaults.
 CREATE INDEX inheriting ON job_states (handler) WHERE inherits IS NOT NULL;
 -- Failed, dead and cancelled jobs in the order of insertion, for operators' listings.

@@ -1,6 +1,6 @@
 -- Schema version 11. `current.sql` describes the resulting tables.
 --
--- Drop and rename nothing: SQLite would check and rewrite the application's views and triggers, and fail on one that
+-- Drop and rename no table or column: SQLite would check and rewrite the application's views and triggers, and fail on one that
 -- it cannot compile.
 
 ALTER TABLE job_states ADD COLUMN failing_ms INTEGER;
@@ -8,3 +8,5 @@ ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
 ALTER TABLE job_states ADD COLUMN named_by BLOB;
 ALTER TABLE job_states ADD COLUMN named_run INTEGER;
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
+DROP INDEX meshwork_dead_leaders;
+CREATE INDEX meshwork_failed_leaders ON job_states (debounce_key) WHERE burst IS NOT NULL AND state IN (6, 7) AND replaced_by IS NULL;

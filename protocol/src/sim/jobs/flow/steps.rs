@@ -198,7 +198,8 @@ impl ScriptStep<'_> {
     /// unique to the attempt, so that a rerun of the step is detectable.
     async fn fail_twice(&self, max_attempts: u32) -> Result<(), StepFailure> {
         let Self { attempt, name, .. } = *self;
-        let rule = RetryRule { max_attempts, period: Duration::MAX, policy: RetryPolicy::default() };
+        let rule =
+            RetryRule { max_attempts, period: Duration::MAX, policy: RetryPolicy::default() };
         let mut backoff = attempt.journal().backoff_left(attempt.now(), name);
         loop {
             if let Some(left) = backoff {

@@ -5,8 +5,11 @@ use std::convert::Infallible;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
 use crate::store::flows::compensation::{CompensationRows, Descendant, UndoWait};
+use crate::store::flows::compensation::{DropCompensations, drop_for_family};
 use crate::store::jobs::insert::{Insert, NewJob};
+use crate::store::model::Apply;
 use crate::store::model::JobTable;
 use crate::store::model::tables::mailbox::MailEntry;
 
@@ -189,6 +192,17 @@ impl CompensationRows for TableCompensation<'_> {
 
     fn remove_undoer(&mut self, seq: u64) -> Result<(), Infallible> {
         self.table.unwindings.remove_undoer(seq);
+        Ok(())
+    }
+}
+
+impl Apply<DropCompensations> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &DropCompensations) -> StoreResult<()> {
+        for job in &m.jobs {
+            if let Some(&seq) = self.seqs.get(job).filter(|seq| !self.rows[*seq].state.is_final()) {
+                let Ok(()) = drop_for_family(&mut self.compensation_rows(now), seq);
+            }
+        }
         Ok(())
     }
 }

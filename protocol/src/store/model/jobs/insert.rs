@@ -132,7 +132,7 @@ impl JobTable {
             replaced_by: None,
             failing_ms: None,
             first_arguments: None,
-            named_by: job.spec.terms.named_by,
+            named_by: job.spec.terms.named_by.as_deref().copied(),
             charges: Charges::default(),
             strikes: 0,
             is_suspect: false,

@@ -1,9 +1,9 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
 use crate::job::JobState;
-use crate::store::flows::compensation::IsKeyUnwinding;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::flows::compensation::IsKeyUnwinding;
 use crate::store::jobs::identity::{JobIdentity, ReadIdentities};
 use crate::store::jobs::lookup::{JobRow, Lookup};
 use crate::store::model::{Apply, JobTable};

@@ -26,10 +26,12 @@ impl JobTable {
             let parent = self.seqs.get(&parent).and_then(find);
             parent.is_some_and(|it| it.state != JobState::Succeeded && it.fresh_run == run)
         });
-        let is_child = row.parent.and_then(|it| find(&it.0)).is_some_and(|it| it.state == JobState::Dead);
-        let has_failed = |it: &TableRow| it.cause == Some(FinalCause::PrerequisiteFailed);
+        let is_child =
+            row.parent.and_then(|it| find(&it.0)).is_some_and(|it| it.state == JobState::Dead);
+        let has_failed = |it: &TableRow| it.cause == Some(FinalCause::DependencyFailed);
         let edges = self.edges.of.get(&seq).filter(|_| has_failed(row));
-        let required = edges.into_iter().flat_map(|it| it.edges.values()).filter(|it| it.must_succeed);
+        let required =
+            edges.into_iter().flat_map(|it| it.edges.values()).filter(|it| it.must_succeed);
         let is_dependant = required
             .filter_map(|edge| find(&edge.job))
             .any(|it| it.state == JobState::Dead || has_failed(it));
@@ -88,17 +90,20 @@ impl Apply<PruneListed> for JobTable {
         let is_old = |row: &TableRow| {
             row.state == m.state && row.finished_ms <= m.until_ms && !row.is_kept(now)
         };
-        let jobs = m
-            .jobs
-            .iter()
-            .filter(|job| self.seqs.get(job).is_some_and(|seq| is_old(&self.rows[seq]) && !self.is_needed_by_retry(*seq)));
+        let jobs = m.jobs.iter().filter(|job| {
+            self.seqs
+                .get(job)
+                .is_some_and(|seq| is_old(&self.rows[seq]) && !self.is_needed_by_retry(*seq))
+        });
         self.apply(now, &Delete { jobs: jobs.copied().collect() })
     }
 }
 
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
-        let old = self.old(now, m.state, m.age, 0).filter(|seq| !self.rows[seq].is_kept(now) && !self.is_needed_by_retry(*seq));
+        let old = self
+            .old(now, m.state, m.age, 0)
+            .filter(|seq| !self.rows[seq].is_kept(now) && !self.is_needed_by_retry(*seq));
         let old: Vec<u64> = old.take(m.max.min(PRUNE_MAX)).collect();
         old.iter().for_each(|seq| self.remove(*seq));
         Ok(old.len())

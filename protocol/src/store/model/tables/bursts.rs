@@ -35,7 +35,11 @@ pub(crate) fn key_of(row: &TableRow) -> Option<UniqueKey> {
 }
 
 fn key_of_dead_leader(row: &TableRow) -> Option<UniqueKey> {
-    if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
+    if matches!(row.state, JobState::Dead | JobState::Cancelled) && row.replaced_by.is_none() {
+        key_of(row)
+    } else {
+        None
+    }
 }
 
 impl Bursts {

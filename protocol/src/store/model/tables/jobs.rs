@@ -158,7 +158,9 @@ impl TableRow {
             token,
             attempt,
             due_for,
-            failing_for: Duration::from_millis(self.failing_ms.map_or(0, |ms| now.monotonic_ms.saturating_sub(ms))),
+            failing_for: Duration::from_millis(
+                self.failing_ms.map_or(0, |ms| now.monotonic_ms.saturating_sub(ms)),
+            ),
             started_in: None,
             is_suspect,
             has_steps: !self.output.is_empty()

@@ -66,6 +66,7 @@ pub(super) async fn claimed_job_has_every_field_that_it_was_inserted_with(t: Sub
             timeout: Some(Duration::from_millis(1)),
         },
         terms: Terms {
+            named_by: None,
             metadata: meshwork_protocol::job::metadata::Metadata::new([("locale", "d'é")]).ok(),
             debounce: None,
             inherits: Default::default(),

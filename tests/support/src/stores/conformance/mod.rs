@@ -33,6 +33,7 @@ mod relay;
 mod resume;
 mod retention;
 mod runs;
+mod safe_defaults;
 mod schedules;
 mod search;
 mod serial;
@@ -79,6 +80,14 @@ macro_rules! cases {
 }
 
 cases! {
+    safe_defaults {
+        claim_reports_the_time_since_the_first_failure_of_a_series,
+        dead_job_keeps_its_children_and_dependants_from_retention,
+        dead_compensation_stays_until_an_operator_deletes_it,
+        unique_key_is_unwinding_until_its_last_compensation_has_finished,
+        flow_whose_compensations_were_dropped_undoes_nothing,
+        cancelled_debounced_job_cannot_be_retried_after_a_newer_one,
+    }
     job_output {
         appending_output_is_idempotent_and_requires_the_claim_of_the_running_attempt,
         output_is_paged_trimmed_and_deleted_with_its_job,

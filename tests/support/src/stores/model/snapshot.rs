@@ -74,15 +74,18 @@ pub(super) async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overvie
 
 pub(super) type Waits = Vec<(JobId, Vec<WaitReason>)>;
 
-/// Returns the reasons why jobs wait, the reasons why they cannot be retried, and the cancelled
-/// dependants of the even-numbered jobs.
-pub(super) async fn explanations(t: &Subject) -> (Waits, Vec<(JobId, RetryRefusal)>, Vec<JobId>) {
+/// Returns the reasons why jobs wait, the reasons why they cannot be retried, the cancelled
+/// dependants of the even-numbered jobs, and the identities of all jobs.
+pub(super) async fn explanations(
+    t: &Subject,
+) -> (Waits, Vec<(JobId, RetryRefusal)>, Vec<JobId>, Vec<JobIdentity>) {
     let jobs: Vec<JobId> = (0..JOBS).map(id).collect();
     let even = CancelledDependants { jobs: jobs.iter().copied().step_by(2).collect(), max: 99 };
     (
         ask(&t.store, ReadWaits { jobs: jobs.clone() }).await.unwrap(),
-        ask(&t.store, CheckRetry { jobs }).await.unwrap(),
+        ask(&t.store, CheckRetry { jobs: jobs.clone() }).await.unwrap(),
         ask(&t.store, even).await.unwrap().into_iter().map(|(_, job)| job).collect(),
+        ask(&t.store, ReadIdentities { jobs }).await.unwrap(),
     )
 }
 

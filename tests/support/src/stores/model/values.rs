@@ -83,6 +83,7 @@ pub(super) fn some_job() -> impl Strategy<Value = NewJob> {
                 queue,
                 trace: None,
                 debounce: None,
+                named_by: (n % 4 == 1).then(|| (id(n - 1), 1).into()),
                 inherits: Inherits { queue: n % 6 == 0, attempts: n % 5 == 2 },
             };
             let max_attempts = 1 + (n % 3) as u32;

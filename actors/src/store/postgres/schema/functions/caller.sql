@@ -100,6 +100,7 @@ DECLARE
     );
     next_epoch bigint := greatest(store.epoch + 1, known_epoch + 1, meshwork.server_ms());
 BEGIN
+    PERFORM meshwork.pause_if_restored();
     -- A job changes hands less than once per millisecond, so the time is above every token of an earlier epoch.
     UPDATE meshwork.store s SET
         server = meshwork.server(),

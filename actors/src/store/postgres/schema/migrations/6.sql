@@ -9,3 +9,6 @@ CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) 
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 -- An at-most-once job has one attempt, whichever producer enqueued it.
 UPDATE meshwork.jobs SET max_attempts = 1 WHERE at_most_once AND max_attempts <> 1;
+
+CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
+ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;

@@ -118,7 +118,7 @@ BEGIN
     UPDATE meshwork.job_states s SET due_ms = newer.deadline_ms WHERE s.id = newer.job AND s.due_ms > newer.deadline_ms;
 END $$;
 
--- Makes the front leader replace the older dead leaders of its key. They stay dead.
+-- Makes the front leader replace the older dead and cancelled leaders of its key. They keep their outcome.
 CREATE OR REPLACE FUNCTION meshwork.replace_dead(front meshwork.debounced) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     dead uuid[] := ARRAY(SELECT d.job FROM meshwork.debounced d WHERE d.key = front.key AND d.role + 0 = {DEAD_LEADER});
@@ -127,7 +127,7 @@ BEGIN
         RETURN;
     END IF;
     dead := ARRAY(
-        SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (dead) AND s.state + 0 = {DEAD}
+        SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (dead) AND s.state + 0 IN ({DEAD}, {CANCELLED})
             AND (front.source <> 'replay' OR s.seq + 0 < (SELECT f.seq FROM meshwork.job_states f WHERE f.id = front.job))
         FOR NO KEY UPDATE SKIP LOCKED
     );
@@ -136,7 +136,7 @@ BEGIN
 END $$;
 
 -- Gives the outcome of a finished leader to up to `most` of the jobs that it has replaced. `followed` has those that
--- other jobs wait for. The leader is forgotten with the last of them, unless it is dead.
+-- other jobs wait for. The leader is forgotten with the last of them, unless it can be retried.
 CREATE OR REPLACE FUNCTION meshwork.share_outcome(
     leader meshwork.debounced, outcome meshwork.job_states, most integer,
     OUT shared integer, OUT followed uuid[], OUT is_done boolean
@@ -167,7 +167,7 @@ BEGIN
         SELECT u.id FROM unnest(followed) u(id) WHERE EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = u.id OFFSET 0)
     );
     is_done := is_done AND shared < most;
-    IF is_done AND outcome.state = {DEAD} THEN
+    IF is_done AND outcome.state IN ({DEAD}, {CANCELLED}) THEN
         UPDATE meshwork.debounced d SET role = {DEAD_LEADER} WHERE d.job = leader.job;
     ELSIF is_done THEN
         DELETE FROM meshwork.debounced d WHERE d.job = leader.job;
