@@ -74,8 +74,7 @@
 //!   the store. If the lease [expires](MeshBuilder::lease_term), the jobs are requeued for other
 //!   nodes.
 //! - The **store** ([`Store`]) is the database that holds all jobs and leases. SQLite serves the
-//!   nodes of one machine, and PostgreSQL serves many machines. The default store is in memory and
-//!   loses its jobs when the process exits.
+//!   nodes of one machine, and PostgreSQL serves many machines. [`Store::memory`] suits tests.
 //! - A **client** ([`Client`]) enqueues, awaits and manages jobs through the store, without being a
 //!   node. [`MeshHandle`] has the methods that it shares with [`Mesh`].
 //! - A **pass** is a call through shared memory to a worker process on the same machine. Passes

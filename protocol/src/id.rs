@@ -142,7 +142,7 @@ name! {
 }
 
 impl Tenant {
-    /// Returns the tenant `default`, which is used for jobs that do not specify one.
+    /// Returns the tenant `default`, which is used for jobs that neither name nor inherit one.
     pub fn default_tenant() -> Self {
         Self(Arc::from("default"))
     }

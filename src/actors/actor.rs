@@ -211,9 +211,10 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Enqueues a [message](DurableActor::message) or any other job when this message is committed.
     ///
-    /// The job inherits the metadata and the trace. It also inherits the tenant, unless it names
-    /// its own. If you give the job an [id](Enqueue::id) that the store already has, nothing is
-    /// enqueued. An actor cannot await a reply, so let the receiver send a message back.
+    /// The job inherits the metadata and the trace. It also inherits the tenant and the priority,
+    /// unless it names its own. If you give the job an [id](Enqueue::id), a repeat enqueues nothing,
+    /// and this message fails permanently if a different job has that id.
+    /// An actor cannot await a reply, so let the receiver send a message back.
     ///
     /// # Errors
     /// Returns a permanent error if the job is invalid, or has a unique key, a debounce key or
@@ -319,7 +320,7 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends `message` to this actor every `period`, until the timer `name` is cleared or replaced.
     ///
-    /// The timer continues even if one of its messages fails. A one-shot timer that its handler
+    /// The timer continues even if one of its messages dies. A one-shot timer that its handler
     /// sets again would stop in that case. A late timer fires once and skips the other missed
     /// ticks. If a message becomes a dead letter because its node crashes, the timer backs off,
     /// from 30 s up to a day.

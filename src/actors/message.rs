@@ -17,6 +17,7 @@ use super::codec::{erase, recover};
 use crate::handlers::context::{JobContext, arguments, checked_end_of};
 use crate::handlers::error::JobError;
 use crate::handlers::options::JobOptions;
+use meshwork_protocol::durable::stall::wait_for_reader;
 
 pub(crate) struct MessageRunner<A, M>(
     pub(crate) JobOptions,
@@ -42,7 +43,8 @@ impl<A: Handles<M>, M: Job> HandlerRunner for MessageRunner<A, M> {
 }
 
 async fn handle<A: Handles<M>, M: Job>(attempt: Attempt) -> Result<AttemptEnd, AttemptEnd> {
-    let (message, data) = (arguments::<M>(&attempt)?, TURN_DATA.with(RefCell::take));
+    let message = arguments::<M>(&attempt).map_err(wait_for_reader)?;
+    let data = TURN_DATA.with(RefCell::take);
     let mut actor = recover::<A>(data.state).expect("the host runs it with its actor");
     let mut cx = DurableContext::new(JobContext(attempt), data.timers, data.jobs);
     let mut returned = actor.handle(message, &mut cx).await;

@@ -59,8 +59,8 @@ impl MeshHandle {
         self.backend.cancel(jobs).await
     }
 
-    /// Requeues a dead or cancelled job. The job is due immediately and gets its full number of
-    /// attempts again.
+    /// Requeues a dead or cancelled job. The job is due immediately and gets its full retry time
+    /// or number of attempts again.
     ///
     /// This also resumes a [halted](crate::admin::FoundJob::halted) flow, which keeps its attempt count.
     ///

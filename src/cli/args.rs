@@ -476,13 +476,18 @@ pub(crate) struct DoctorArgs {
                   every process that uses the file first. Nothing is changed unless the backup is a \
                   meshwork store.\n\n\
                   Jobs that finished after the backup would run again, so a store with unfinished \
-                  jobs is paused until `meshwork resume --restored`.",
+                  jobs is paused until `meshwork resume --restored`. A backup with an older schema \
+                  version is migrated first.",
     after_help = "Examples:\n  \
                   meshwork restore copy.db --db jobs.db"
 )]
 pub(crate) struct RestoreArgs {
     /// Path of the backup
     pub(crate) backup: PathBuf,
+
+    /// Do not migrate or pause the backup, so that the release that made it can use it
+    #[arg(long)]
+    pub(crate) for_rollback: bool,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

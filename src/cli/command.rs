@@ -25,6 +25,13 @@ use crate::handlers::options::TIMEOUT_DEFAULT;
 use crate::prelude::*;
 use crate::{MeshBuilder, ShutdownReport};
 
+const TENANT_VARIABLE: &str = "JOB_TENANT";
+
+/// Returns the tenant of the job whose command has started this process, if there is one.
+pub(crate) fn running_tenant() -> Option<crate::Tenant> {
+    std::env::var(TENANT_VARIABLE).ok()?.parse().ok()
+}
+
 /// The environment variables that systemd sets for this service. A child process that inherited
 /// them would act as if it were the service.
 const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
@@ -110,7 +117,7 @@ async fn spawn(command: &str, cx: &JobContext) -> io::Result<Group> {
     shell
         .env("JOB_ID", cx.id().to_string())
         .env("JOB_KIND", cx.handler())
-        .env("JOB_TENANT", cx.tenant().as_str())
+        .env(TENANT_VARIABLE, cx.tenant().as_str())
         .env("JOB_ATTEMPT", cx.attempt().to_string())
         .env("JOB_FENCING_TOKEN", cx.fencing_token().to_string())
         .env_remove("JOB_TICK")

@@ -11,7 +11,7 @@ const WIDTH_MAX: usize = 100;
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Try meshwork", &["demo", "sim"]),
-    ("Set up", &["migrate", "keygen", "doctor"]),
+    ("Set up", &["migrate", "restore", "keygen", "doctor"]),
     ("Run nodes", &["node", "nodes", "status", "reload", "drain", "passes"]),
     (
         "Manage jobs and flows",

@@ -23,7 +23,7 @@ pub(crate) fn run(args: &RestoreArgs) -> ExitCode {
                 "restore PostgreSQL with its own tools; a restored dump pauses itself".into()
             );
         };
-        let is_paused = restore(&args.backup, &file)?;
+        let is_paused = restore(&args.backup, &file, args.for_rollback)?;
         output::out(&match is_paused {
             _ if args.store.json => json!({ "database": file, "paused": is_paused }).to_string(),
             true => PAUSED_BY_RESTORE.into(),
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &RestoreArgs) -> ExitCode {
 }
 
 /// Prepares a private copy first, so that `file` is either unchanged or restored and paused.
-fn restore(backup: &Path, file: &Path) -> Result<bool, String> {
+fn restore(backup: &Path, file: &Path, is_rollback: bool) -> Result<bool, String> {
     let unusable = |error: &dyn std::fmt::Display| {
         format!("cannot restore from {}: {error}; nothing was changed", backup.display())
     };
@@ -45,27 +45,19 @@ fn restore(backup: &Path, file: &Path) -> Result<bool, String> {
         return Err(unusable(&"the file is empty"));
     }
     copy(backup, &staged).map_err(|error| unusable(&error))?;
-    let is_paused = match SqliteStore::open(
-        &staged,
-        &SqliteOptions { upgrade: false, ..Default::default() },
-    ) {
-        Ok(store) => {
-            drop(store);
-            System::new().block_on(pause(&staged)).map_err(|error| unusable(&error))?
-        }
-        // A migration would keep the release that made the backup from using it.
-        Err(OpenError::Older { found: found @ 1.., .. }) => {
-            output::err(&format!(
-                "warning: the backup has schema version {found}, so it is not paused; its unfinished \
-                 jobs run as soon as a node starts"
-            ));
-            false
-        }
-        Err(error) => {
-            let error = error.to_string().replace(&*staged.to_string_lossy(), "the file");
-            return Err(unusable(&error));
-        }
+    let open = |upgrade| {
+        SqliteStore::open(&staged, &SqliteOptions { upgrade, ..Default::default() }).map(drop)
     };
+    // Only a file that already is a store is migrated.
+    let opened = match open(false) {
+        Err(OpenError::Older { found: 1.., .. }) if is_rollback => Ok(()),
+        Err(OpenError::Older { found: 1.., .. }) => open(true),
+        opened => opened,
+    };
+    opened
+        .map_err(|it| unusable(&it.to_string().replace(&*staged.to_string_lossy(), "the file")))?;
+    let is_paused =
+        !is_rollback && System::new().block_on(pause(&staged)).map_err(|error| unusable(&error))?;
     let restored = copy(&staged, file).map_err(|error| match error.sqlite_error_code() {
         Some(ErrorCode::DatabaseBusy) => "it is in use; stop every process that has it open".into(),
         _ => format!("{error}; if it is damaged, move it away with its -wal and -shm files"),

@@ -93,7 +93,7 @@ impl FlowContext {
     /// Tries `work` until it has a final result, and stores that. A replay gets the stored result.
     ///
     /// The [error](JobError) of a try means what it means for a job. A permanent error is final. A
-    /// retryable one is final once the step has no [attempts](Step::max_attempts) left. A
+    /// retryable one is final once the step's [retries](Step::retry_for) have ended. A
     /// [snooze](JobError::snooze) tries again later without counting, which suits polling.
     ///
     /// `work` can outlive the handler, so it owns what it uses: write `async move |step|`. The handler

@@ -53,7 +53,7 @@ impl FlowContext {
 
     /// Starts `job` as a child, exactly once. Await it with [`outcome`](Self::outcome).
     ///
-    /// The child inherits the flow's tenant, metadata and trace. It is cancelled if the flow is
+    /// The child inherits the flow's tenant, priority, metadata and trace. It is cancelled if the flow is
     /// cancelled, or dies with [compensations](Self::compensate). Otherwise it outlives the flow.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use meshwork_protocol::durable::stall::{
     self, ActorStall, FailureStreak, STALL_CHECK_CALLS_MAX, STALL_CHECK_EVERY,
 };
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::encoding::Unreadable;
 use meshwork_protocol::store::{JobRow, Lookup, ReadJob, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
@@ -154,7 +155,9 @@ fn check(
         true => row.last_error.as_deref(),
         false => call.failures.observe(row, began),
     };
-    Some(call.failed(next, error?))
+    // A message that is running cannot be withdrawn.
+    let must_wait = call.is_message && next == call.job && row.state == JobState::Running;
+    Some(call.failed(next, error.filter(|_| !must_wait)?))
 }
 
 #[derive(Default)]

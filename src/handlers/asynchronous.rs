@@ -13,8 +13,9 @@ use super::error::JobError;
 /// does not need to be `Send`. Register the function with [`MeshBuilder::job`](crate::MeshBuilder::job).
 /// See [`JobContext`] for an example.
 ///
-/// By default a job gets 5 attempts of at most 15 minutes each. Use [`JobOptions`](crate::JobOptions) to change that. If
-/// the handler panics, or no node can deserialize the job's arguments, the job is not retried
+/// By default a job that fails or panics is retried for three days, and each attempt may take 15
+/// minutes. Use [`JobOptions`](crate::JobOptions) to change that. If no node can deserialize the job's
+/// arguments, the job is not retried
 /// automatically. It stays dead until you call [`Mesh::retry`](crate::MeshHandle::retry).
 #[diagnostic::on_unimplemented(
     message = "this is not a job handler: expected an `async fn` that takes a job and up to five more arguments, and returns `Result<Job::Output, JobError>`",

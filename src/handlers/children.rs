@@ -15,7 +15,8 @@ impl JobContext {
     /// The batch is accepted while the node is shutting down. If the handler takes a
     /// `PgTransaction`, the jobs are inserted in that transaction and exist only if the current job
     /// succeeds. Otherwise they are stored immediately; wrap each in [`child`](Self::child) so that
-    /// a retry does not duplicate them. The jobs inherit this job's trace and metadata, but no tenant.
+    /// a retry does not duplicate them. The jobs inherit this job's tenant, priority, trace and
+    /// metadata.
     ///
     /// # Cancel safety
     /// If you drop the future in a handler with a `PgTransaction`, the transaction may hold only a
@@ -58,12 +59,11 @@ impl JobContext {
     ///
     /// The child's id is [derived](crate::JobId::child) from the current job's id and `name`. Every
     /// attempt therefore enqueues the same job. Only the first enqueue stores the child, with its
-    /// arguments and options. This holds until the finished child is deleted by the retention
-    /// policy. Give each child of a job its own name, even if the children have different types. A
+    /// arguments and options. Retention keeps the child for as long as the current job could be
+    /// retried. Give each child of a job its own name, even if the children have different types. A
     /// flow that [continues](crate::flows::FlowContext::continue_with) gets new ids.
     ///
-    /// The child belongs to the current job's tenant, unless `job` has a tenant other than `default`.
-    /// To override that, call [`tenant`](Enqueue::tenant) on the result.
+    /// The child has the current job's tenant and priority, unless `job` names its own.
     ///
     /// # Examples
     ///
@@ -90,7 +90,7 @@ impl JobContext {
         child.named_by(self.id(), self.fresh_run()).descend_from(&self.0.job.spec)
     }
 
-    /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.
+    /// Enqueues a follow-up job that is not duplicated by a retry.
     ///
     /// The new job's id is [derived](Self::child) from `name`. The new job is not cancelled with
     /// the current job. To cancel a job with its parent, or to await its outcome, use

@@ -264,14 +264,14 @@ impl JobContext {
 
     /// Enqueues a follow-up job, like [`Mesh::enqueue`](crate::MeshHandle::enqueue).
     ///
-    /// The new job inherits this job's trace context and metadata. It does **not** inherit the
-    /// tenant: it belongs to `default` unless it names one.
+    /// The new job inherits this job's tenant, priority, trace context and metadata, unless it names
+    /// its own.
     ///
     /// The new job is stored immediately, so a retry of the current job enqueues a duplicate. There are
     /// three ways to avoid that:
     ///
     /// - Use [`enqueue_detached`](Self::enqueue_detached), which derives the new job's id from the current
-    ///   job's id, and also passes on the tenant.
+    ///   job's id.
     /// - Give the new job a [`unique`](crate::Enqueue::unique) key derived from the current job's
     ///   id. This prevents duplicates only until the new job has finished.
     /// - Take a `PgTransaction` argument. The new job is then inserted in that transaction, and exists

@@ -61,18 +61,18 @@ impl JobError {
         Self { error, again }
     }
 
-    /// Creates an error that retries the job after its backoff, if the job has attempts left.
+    /// Creates an error that retries the job after its backoff, unless its retries have ended.
     pub fn retry(error: impl Into<Self>) -> Self {
         Self::new(error.into().error, Again::Backoff)
     }
 
-    /// Creates an error that retries the job no sooner than `delay` from now, if the job has attempts
-    /// left.
+    /// Creates an error that retries the job no sooner than `delay` from now, unless its retries have
+    /// ended.
     pub fn retry_after(delay: Duration, error: impl Into<Self>) -> Self {
         Self::new(error.into().error, Again::After(delay))
     }
 
-    /// Creates an error that retries the job no sooner than `time`, if the job has attempts left.
+    /// Creates an error that retries the job no sooner than `time`, unless its retries have ended.
     ///
     /// Use this when a remote service tells you when it will accept requests again. When the handler
     /// returns, the node converts `time` to a delay using its own wall clock. A time in the past means

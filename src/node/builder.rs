@@ -29,8 +29,8 @@ use crate::stores::store::Store;
 /// Configures and starts a node.
 ///
 /// Create a builder with [`Mesh::on`] or [`Mesh::builder`], register handlers with [`job`](Self::job), and call
-/// [`start`](Self::start). By default the node runs alone, listens on a free loopback port, and
-/// keeps its jobs in memory. Settings are validated when the node starts. The page
+/// [`start`](Self::start). The node needs a [store](Self::store). By default it listens on a free
+/// loopback port. Settings are validated when the node starts. The page
 /// `docs/reference/settings.md` in this package lists them all.
 ///
 /// # Examples
@@ -293,7 +293,7 @@ mod tests {
     /// Stops the actor with index `struck`, and returns its name and the node's stop reason.
     async fn stop_actor(struck: usize) -> Option<(&'static str, StopReason)> {
         let placement = Placement::default().tenant_arbiters(1);
-        let builder = Mesh::builder("a").placement(placement);
+        let builder = Mesh::builder("a").store(Store::memory()).placement(placement);
         let (mut started, _) =
             start_actors(builder.config, builder.program).await.expect("it starts");
         let wired = &mut started.wired;
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn own_thread_start_test_mesh_start_and_client_connect_are_send() {
         fn assert_send(_: impl Send) {}
-        assert_send(Mesh::builder("a").store(crate::Store::memory()).start_on_own_thread());
+        assert_send(Mesh::builder("a").store(Store::memory()).start_on_own_thread());
         assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));
         assert_send(crate::Client::connect(Store::memory()));
     }
@@ -353,7 +353,7 @@ mod tests {
 
     #[test_macros::actix]
     async fn handler_can_enqueue_before_start_returns() {
-        let builder = Mesh::builder("a").job(relay);
+        let builder = Mesh::builder("a").store(Store::memory()).job(relay);
         let (started, _) = start_actors(builder.config, builder.program).await.expect("it starts");
         let job = Enqueue::new(&Relay(true)).max_attempts(1);
         let ticket = started.wired.deque.send(job).await.unwrap().unwrap();

@@ -107,7 +107,7 @@ impl ContextBuilder {
         self
     }
 
-    /// Sets the job's maximum number of attempts. Defaults to 5.
+    /// Sets the job's maximum number of attempts. Defaults to [`UNCOUNTED`](crate::jobs::UNCOUNTED).
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.spec.max_attempts = attempts;
         self

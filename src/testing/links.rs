@@ -83,7 +83,7 @@ impl Default for Link {
 /// let links = LinkTable::default();
 /// let a = Mesh::builder("a").store(meshwork::Store::memory()).start().await?;
 /// let b = Mesh::builder("b").seed(a.gossip_addr().to_string()).links(Arc::new(links.clone()));
-/// let b = b.start().await?;
+/// let b = b.store(meshwork::Store::memory()).start().await?;
 /// // Drop all gossip traffic from b to a.
 /// links.set(a.gossip_addr(), Link::CUT);
 /// # Ok(())

@@ -82,7 +82,7 @@ fn sent(cell: &str) -> BTreeSet<(String, String)> {
 pub(crate) async fn recorded() -> WiringRecord {
     #[cfg(target_os = "linux")]
     let directory = tempfile::tempdir().unwrap();
-    let builder = Mesh::builder("a");
+    let builder = Mesh::builder("a").store(meshwork::Store::memory());
     #[cfg(target_os = "linux")]
     let builder = builder.passes(Passes::builder(directory.path()));
     let mesh = builder.start().await.unwrap();

@@ -243,3 +243,13 @@ fn until_idle_flag_runs_due_and_interrupted_jobs_before_exiting() {
     shell.run(0, &format!("ls {}", ids.join(" ")));
     assert!(!shell.run(0, "meshwork node --until-idle").contains("DATABASE_URL"));
 }
+
+#[test]
+fn jobs_that_a_command_enqueues_have_its_tenant() {
+    let dir = ShellDir::new();
+    dir.run(0, "meshwork migrate && meshwork enqueue parent --tenant acme");
+    let parent = "meshwork enqueue child; meshwork enqueue shared --tenant default";
+    dir.run(0, &format!("meshwork node --db meshwork.db --run 'parent={parent}' --until-idle 1m"));
+    dir.assert_prints(0, "meshwork jobs --tenant acme", "child");
+    dir.assert_prints(0, "meshwork jobs --tenant default", "shared");
+}

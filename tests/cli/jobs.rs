@@ -397,14 +397,18 @@ fn running_node_executes_enqueued_and_manually_retried_jobs() {
     fs::write(temp.join("file-1"), "one\n").expect("a file");
     fs::write(temp.join("file-2"), "two\n").expect("a file");
     assert_eq!(run_ok(temp, &["retry", "--dead", "--handler", "other"]), "queued: 0\n");
-    assert_eq!(run_ok(temp, &["retry", "--dead", "--handler", "digest"]), "queued: 2\n");
+    // A job with one attempt is repeated only by its id.
+    let (stdout, stderr, status) = run(temp, &["retry", "--dead", "--handler", "digest"]);
+    assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
+    assert_eq!(stderr.matches("it may run only once").count(), 2, "{stderr}");
+    run_ok(temp, &["retry", &one, &two]);
     for id in [&one, &two] {
         let job = ended(id);
         assert_eq!((&job["state"], &job["result"]["bytes"]), (&"succeeded".into(), &4.into()));
         assert_eq!(job["errors"].as_array().map(Vec::len), Some(1), "its past is on record");
     }
 
-    let unique = ["enqueue", "digest", "--max-attempts", "1", "--unique", "u"];
+    let unique = ["enqueue", "digest", "--max-attempts", "2", "--unique", "u"];
     let dead = run_ok(temp, &unique);
     assert_eq!(ended(dead.trim_end())["state"], "dead");
     let holder = run_ok(temp, &[&unique[..], &["--delay", "1h"]].concat());

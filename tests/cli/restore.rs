@@ -1,6 +1,7 @@
 //! Tests `meshwork restore`, and the pause of a restored store.
 
 use meshwork_test_support::cli::shell_dir::ShellDir;
+use meshwork_test_support::released::store_file;
 
 #[test]
 fn restored_file_is_paused_until_one_command_resumes_it() {
@@ -35,4 +36,14 @@ fn file_that_is_in_use_is_not_replaced() {
     let open = rusqlite::Connection::open(dir.0.path().join("meshwork.db")).unwrap();
     open.execute_batch("BEGIN; DELETE FROM paused; COMMIT").unwrap();
     dir.assert_prints(1, "meshwork restore copy.db", "it is in use");
+}
+
+#[test]
+fn older_backup_is_migrated_and_paused_unless_it_is_for_a_rollback() {
+    let dir = ShellDir::new();
+    std::fs::copy(store_file("sqlite-10.db"), dir.0.path().join("old.db")).unwrap();
+    dir.assert_prints(0, "meshwork restore old.db", "meshwork resume --restored");
+    dir.assert_prints(0, "meshwork queues", "restored from a backup");
+    dir.run(0, "meshwork restore old.db --for-rollback");
+    assert_eq!(dir.run(0, "sqlite3 meshwork.db .dump"), dir.run(0, "sqlite3 old.db .dump"));
 }

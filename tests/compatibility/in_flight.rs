@@ -117,15 +117,9 @@ async fn flow(kind: &str, case: &str, cx: FlowContext) -> Result<String, JobErro
             let inner = cx.clone();
             seen.push(cx.step("outer", async move |_| step(&inner, "inner").await).await?);
         }
-        "reused" => {
-            if step(&cx, "pay").await.is_err() {
-                seen.push(step(&cx, "pay").await?);
-            }
-        }
-        "caught" => {
-            if cx.receive::<Paid>("garbled", DECADES).await.is_err() {
-                seen.push(step(&cx, "complain").await?);
-            }
+        "reused" if step(&cx, "pay").await.is_err() => seen.push(step(&cx, "pay").await?),
+        "caught" if cx.receive::<Paid>("garbled", DECADES).await.is_err() => {
+            seen.push(step(&cx, "complain").await?);
         }
         "call" => {
             cx.call("call", Ledger::message("called", &Entry("from a flow".into()))).await?;

@@ -47,7 +47,7 @@ async fn order_ships(pool: PgPool) -> Result<(), Box<dyn std::error::Error>> {
     let server = PostgresOptions::new(&std::env::var("DATABASE_URL")?)?;
     let database: String = sqlx::query_scalar("SELECT current_database()").fetch_one(&pool).await?;
     let store = Store::postgres_with(server.with_database(&database));
-    let node = Mesh::builder("test").store(Store::memory()).job(async |_: Ship| Ok(()));
+    let node = Mesh::builder("test").job(async |_: Ship| Ok(()));
     let test = meshwork::testing::TestMesh::start_on(store, node).await?;
     order(pool).await?; // inserts a row and a job in one transaction
     test.assert_enqueued(&Ship { order: 7 }).await;

@@ -118,7 +118,7 @@ async fn blocking_handlers_run_on_own_threads_and_report_panics() {
     let tickets = mesh.enqueue_all((0..6).map(|_| Enqueue::new(&Meets))).await.unwrap();
     let ids: Vec<String> = tickets.iter().map(|ticket| ticket.id().to_string()).collect();
     assert_eq!(all(&mesh, &tickets).await, ids);
-    let ticket = mesh.enqueue(Enqueue::new(&Unlucky)).await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Unlucky).max_attempts(1)).await.unwrap();
     let error = mesh.outcome(&ticket).await.unwrap().into_result().unwrap_err().to_string();
     assert!(error.contains("thirteen"), "{error}");
     mesh.shutdown(Duration::from_secs(10)).await;

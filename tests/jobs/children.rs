@@ -58,7 +58,7 @@ async fn retried_parent_does_not_enqueue_its_children_again() {
     test.advance(Duration::from_secs(60));
     assert_eq!(test.drain().await.succeeded, 1);
     let children = ["one of acme", "a of acme", "b of acme", "foreign of other", "last of acme"];
-    assert_eq!(leaves(&test).await, [&children[..], &["plain of default"; 2]].concat());
+    assert_eq!(leaves(&test).await, [&children[..], &["plain of acme"; 2]].concat());
 }
 
 #[test_macros::actix]

@@ -32,6 +32,12 @@ fn word(text: &str) -> Enqueue<Word> {
     Enqueue::new(&Word(text.into())).max_attempts(1)
 }
 
+/// Returns a job that can join a serial chunk, which a job with one attempt cannot.
+fn serial_word(text: &str) -> Enqueue<Word> {
+    let at_once = Duration::from_millis(1);
+    word(text).max_attempts(2).backoff(at_once, at_once).serial("s")
+}
+
 /// Logs each call, and returns each job's word as its result. Some words, such as `panic` and
 /// `hang`, cause a fault instead.
 async fn echo(jobs: Chunk<Word>, log: Data<Log>) -> ChunkResult<Word> {
@@ -76,12 +82,22 @@ async fn failing_job_does_not_fail_rest_of_chunk() {
     let (mesh, log) =
         start(JobOptions::new().chunk(3, HOUR / 60).timeout(Duration::from_millis(200))).await;
     for fault in ["own", "all", "panic", "hang", "skip"] {
-        assert_eq!(run(&mesh, &["a", fault, "b"].map(word)).await, "a-b");
         let calls = [&*format!("a {fault} b"), "a", fault, "b"];
+        let jobs = ["a", fault, "b"].map(|it| word(it).max_attempts(2).backoff(HOUR, HOUR));
+        let tickets = mesh.enqueue_all(jobs).await.unwrap();
+        for (ticket, text) in [(&tickets[0], "a"), (&tickets[2], "b")] {
+            assert_eq!(mesh.outcome(ticket).await, Ok(Outcome::Succeeded(text.into())));
+        }
         assert_eq!(log.take(), calls[..if fault == "own" { 1 } else { 4 }]);
-        assert_eq!(run(&mesh, &["a", fault, "b"].map(|it| word(it).serial("s"))).await, "a-b");
+
+        assert_eq!(run(&mesh, &["a", fault, "b"].map(serial_word)).await, "a-b");
         let serial = log.take();
         assert_eq!([&serial[0], &serial[serial.len() - 1]], [calls[0], "b"]);
+
+        // A job with one attempt is not repeated, so it shares the failure of its chunk.
+        let results = if fault == "own" { "a-b" } else { "---" };
+        assert_eq!(run(&mesh, &["a", fault, "b"].map(word)).await, results);
+        assert_eq!(log.take(), calls[..1]);
     }
 }
 
@@ -194,7 +210,7 @@ async fn expiring_job_does_not_wait_for_its_chunk_to_fill() {
 async fn the_concurrency_of_a_handler_limits_the_size_of_a_serial_chunk() {
     for (concurrency, calls) in [(1, vec!["a"; 4]), (2, vec!["a a"; 2]), (100, vec!["a a a a"])] {
         let (mesh, log) = start(JobOptions::new().concurrency(concurrency)).await;
-        run(&mesh, &["a"; 4].map(|it| word(it).serial("s"))).await;
+        run(&mesh, &["a"; 4].map(serial_word)).await;
         assert_eq!(log.take(), calls);
     }
 }

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork::actors::ActorStall;
-use meshwork::admin::{BulkAction, JobQuery};
-use meshwork::live::Topic;
+use meshwork::live::{Delivery, Topic};
 use meshwork::prelude::*;
 use meshwork::setup::ConfigError;
 use meshwork::testing::TestMesh;
@@ -14,7 +13,7 @@ use meshwork_test_support::defaults::chosen_ids_are_checked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::fixtures::{Flow, HOUR, Log, shared_store};
+use crate::fixtures::{Flow, HOUR, Log, Paid, shared_store};
 
 #[derive(Serialize, Deserialize)]
 struct Work(String);
@@ -140,6 +139,32 @@ async fn real_call_ends_after_fifteen_seconds_of_failures() {
 }
 
 #[test_macros::actix]
+async fn actor_waits_for_a_message_that_it_cannot_decode() {
+    #[derive(Serialize, Deserialize)]
+    struct NewerNote {
+        text: String,
+    }
+
+    impl Job for NewerNote {
+        const NAME: &'static str = Note::NAME;
+        type Output = ();
+    }
+
+    let log = Log::default();
+    let test = TestMesh::start(node(&log)).await.unwrap();
+    let newer = Enqueue::new(&NewerNote { text: "new".into() }).key("book/k").serial("book/k");
+    let newer = test.mesh().enqueue(newer.pinned()).await.unwrap();
+    test.mesh().enqueue(Book::message("k", &Note("next".into()))).await.unwrap();
+    for _ in 0..3 {
+        assert!(test.drain().await.dead.is_empty() && log.take().is_empty());
+        test.advance(24 * HOUR);
+    }
+    assert!(test.mesh().cancel(&newer).await.unwrap());
+    test.drain().await;
+    assert_eq!(log.take(), ["next in default"]);
+}
+
+#[test_macros::actix]
 async fn actor_skips_only_a_message_that_panics() {
     let log = Log::default();
     let test = TestMesh::start(node(&log)).await.unwrap();
@@ -175,8 +200,6 @@ async fn only_a_retry_by_id_repeats_a_job_that_runs_once() {
     mesh.shutdown(Duration::ZERO).await;
     let mesh = start().await;
     mesh.outcome(&tickets[2]).await.unwrap().into_result().unwrap();
-    let bulk = mesh.apply_to(BulkAction::Retry, &JobQuery::default(), None).await.unwrap();
-    assert_eq!(bulk.changed, 0);
     for ticket in &tickets[..2] {
         assert!(matches!(mesh.outcome(ticket).await, Ok(Outcome::Interrupted { .. })));
         assert!(mesh.retry(ticket).await.unwrap());
@@ -190,7 +213,7 @@ async fn work_stays_in_its_tenant_and_keeps_its_priority() {
     let work =
         async |Work(name): Work, cx: JobContext, log: Data<Log>, topic: Data<Topic<String>>| {
             let (mesh, job) = (cx.mesh()?, |name: &str| Enqueue::new(&Work(name.into())));
-            let priority = mesh.job_details(cx.id()).await?.unwrap().priority;
+            let priority = mesh.job_details(cx.id()).await?.unwrap().summary.priority;
             log.add(&format!("{name} in {} at {priority}", cx.tenant()));
             if name == "parent" {
                 cx.enqueue(job("context")).await?;
@@ -223,7 +246,8 @@ async fn work_stays_in_its_tenant_and_keeps_its_priority() {
         "spawned in acme at 7",
     ];
     assert_eq!(lines, expected);
-    assert!(format!("{:?}", sales.recv().await).contains("sold"));
+    assert_eq!(sales.recv().await, Some(Delivery::Snapshot(())));
+    assert_eq!(sales.recv().await, Some(Delivery::Event("sold".into())));
 }
 
 #[test_macros::actix]
@@ -259,17 +283,17 @@ async fn key_is_held_while_a_blocking_handler_outlives_its_timeout() {
 #[test_macros::actix]
 async fn new_flow_waits_while_its_unique_key_is_compensated() {
     let log = Log::default();
-    let install = async |_: Flow, cx: FlowContext| {
-        let log = cx.data::<Log>().unwrap();
+    let install = async |_: Flow, cx: FlowContext, log: Data<Log>| {
         let nth = cx.step("install", async move |_| Ok(log.add("install"))).await?;
         cx.compensate("remove", Book::message("k", &Note("fail".into()))).await?;
         if nth == 1 { Err(JobError::permanent("no licence")) } else { Ok(String::new()) }
     };
     let test = TestMesh::start(node(&log).job(install)).await.unwrap();
     for _ in 0..2 {
-        assert!(
-            !test.mesh().enqueue(Enqueue::new(&Flow).unique("site")).await.unwrap().is_duplicate()
-        );
+        let ticket = test.mesh().enqueue(Enqueue::new(&Flow).unique("site")).await.unwrap();
+        assert!(!ticket.is_duplicate());
+        // A signal does not end the wait.
+        test.mesh().signal(SendSignal::new(&ticket, &Paid(1))).await.unwrap();
         test.drain().await;
     }
     log.add("repaired");

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{Chunk, MeshBuilder};
+use meshwork_protocol::job::retries::UNCOUNTED;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize, Job)]
@@ -64,9 +65,10 @@ fn attributes_set_the_items_of_the_traits() {
 #[test_macros::actix]
 async fn actor_that_is_registered_once_handles_all_of_its_messages() {
     let nine = JobOptions::new().max_attempts(9);
-    for (node, attempts) in
-        [(node().durable_actor::<Account>(), 5), (node().durable_actor_with::<Account>(nine), 9)]
-    {
+    for (node, attempts) in [
+        (node().durable_actor::<Account>(), UNCOUNTED),
+        (node().durable_actor_with::<Account>(nine), 9),
+    ] {
         let mesh = node.start().await.unwrap();
         assert_eq!(mesh.call(Account::message("ada", &Deposit(5))).await.unwrap(), 5);
         let audit = mesh.call(Account::message("ada", &Audit::Attempts)).await.unwrap();

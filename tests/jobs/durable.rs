@@ -120,7 +120,8 @@ async fn failed_message_has_no_effects_and_does_not_block_actor() {
         );
         assert_eq!(after(&test, &["delete"], HOUR).await, None);
     }
-    assert_eq!(after(&test, &["fail", "a send send"], HOUR).await.unwrap(), "a");
+    mesh.enqueue(edit("k", "fail").max_attempts(5)).await.unwrap();
+    assert_eq!(after(&test, &["a send send"], HOUR).await.unwrap(), "a");
     assert_eq!(text(mesh, "other").await.unwrap(), "kk");
     mesh.enqueue_all([edit("k", "b").tenant("acme"), Enqueue::new(&Edit("c".into()))])
         .await

@@ -107,7 +107,7 @@ async fn test_mesh_applies_node_rules_on_simulated_clock() {
     let follows = enqueue(Enqueue::new(&Step(3)).after(&retried)).await;
     let expires =
         enqueue(Enqueue::new(&Step(5)).run_at(test.now() + HOUR).expires_in(HOUR / 2)).await;
-    test.mesh().enqueue_all([2, 4].map(|n| Enqueue::new(&Step(n)))).await.unwrap();
+    test.mesh().enqueue_all([2, 4].map(|n| Enqueue::new(&Step(n)).max_attempts(1))).await.unwrap();
 
     let first = test.drain().await;
     assert_eq!(

@@ -102,7 +102,11 @@ async fn job_enqueued_by_method_or_message_returns_outcome() {
 #[test_macros::actix]
 async fn handler_error_determines_whether_job_is_retried() {
     let mesh = worker().start().await.unwrap();
-    assert_eq!(outcome_of(&mesh, "panic").await, failed("handler panicked: as asked", 1));
+    let panics = mesh.enqueue(Enqueue::new(&Misbehave("panic".into())).max_attempts(2)).await;
+    assert_eq!(
+        mesh.outcome(&panics.unwrap()).await.unwrap(),
+        failed("handler panicked: as asked (attempt 2 of 2)", 2)
+    );
     assert_eq!(outcome_of(&mesh, "permanent").await, failed("no use", 1));
     assert_eq!(
         outcome_of(&mesh, "retry").await,

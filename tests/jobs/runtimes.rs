@@ -260,7 +260,8 @@ async fn job_error_keeps_its_kind_through_anyhow() {
 
 #[tokio::test]
 async fn job_is_retried_until_its_retry_period_has_elapsed() {
-    for (period, attempts) in [(Duration::ZERO, 1), (HOUR / 60, 8), (72 * HOUR, 108)] {
+    // The number of attempts depends on the jitter.
+    for (period, attempts) in [(Duration::ZERO, 1..=1), (HOUR / 60, 7..=8), (72 * HOUR, 83..=108)] {
         let fail = async |_: Plain| Err(JobError::retry("down"));
         let node = Mesh::builder("a")
             .store(Store::memory())
@@ -274,6 +275,8 @@ async fn job_is_retried_until_its_retry_period_has_elapsed() {
         }
         assert!(test.now() >= began + period);
         let outcome = test.outcome(&ticket).await;
-        assert!(matches!(outcome, Some(Outcome::Failed { attempts: n, .. }) if n == attempts));
+        assert!(
+            matches!(outcome, Some(Outcome::Failed { attempts: n, .. }) if attempts.contains(&n))
+        );
     }
 }

@@ -71,7 +71,7 @@ fn jobs(bad: &str, expected: &str) {
         let mesh = node.job_in_workers::<Work>(JobOptions::new()).slots(4).start().await.unwrap();
         let mut tickets = Vec::new();
         for name in ["a", "b", "c"] {
-            tickets.push(mesh.enqueue(pool.job("good", name)).await.unwrap());
+            tickets.push(mesh.enqueue(pool.job("good", name).max_attempts(2)).await.unwrap());
             eventually("the job runs", async || marker(name).exists()).await;
         }
         let bad =
@@ -146,7 +146,7 @@ fn slow_restart() {
             .job_in_workers::<Work>(JobOptions::new());
         let mesh = node.start().await.unwrap();
         passes.client().submit(&Pass::named("good", vec![])).unwrap();
-        let ticket = mesh.enqueue(pool.job("good", "a")).await.unwrap();
+        let ticket = mesh.enqueue(pool.job("good", "a").max_attempts(2)).await.unwrap();
         eventually("the job runs", async || pool.scratch.path().join("a").exists()).await;
         pool.await_running(2);
         drop(worker);

@@ -34,8 +34,9 @@ fn backup_finishes_beside_a_busy_node_and_can_be_restored() {
     shell.run(0, "meshwork enqueue mail 2 --db jobs.db");
     // The second round replaces a file that was moved away, as the manual advises for a damaged one.
     for preparation in ["true", "mkdir damaged && mv jobs.db* damaged"] {
-        let restore = documented(&shell, "sqlite3 jobs.db ..restore[^`]*");
+        let restore = documented(&shell, "meshwork restore copy.db[^`]*");
         shell.run(0, &format!("{preparation} && umask 077 && {restore}"));
+        shell.run(0, "meshwork resume --restored --db jobs.db");
         shell.run(0, "meshwork node --id a --db jobs.db --run mail=true --until-idle 1m");
         let succeeded = query(&shell, "SELECT count(*) FROM job WHERE state = 'succeeded'");
         assert_eq!(succeeded, saved.trim());

@@ -157,7 +157,7 @@ impl Admin<'_> {
         Ok(if found == version { Ok(found) } else { Err(found) })
     }
 
-    async fn actor_row(self, key: StateKey) -> StoreResult<ActorRow> {
+    pub(super) async fn actor_row(self, key: StateKey) -> StoreResult<ActorRow> {
         let read = ReadActors { keys: vec![key], messages_max: MESSAGES_COUNTED_MAX, bytes_max: 0 };
         Ok(self.store.call(read).await?.pop().unwrap_or_default())
     }

@@ -11,7 +11,7 @@ use super::Admin;
 impl Admin<'_> {
     /// Lists the queues that a restore has paused, and that are still paused.
     pub async fn restored_queues(self) -> StoreResult<BTreeSet<QueueName>> {
-        restore::decode(&self.state(restore::key()).await?)
+        restore::decode(&self.actor_row(restore::key()).await?.state)
     }
 
     /// Pauses a store that has just been restored, if it has unfinished work. Returns whether it has.

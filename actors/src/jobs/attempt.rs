@@ -1,8 +1,7 @@
 //! Runs one attempt of a job, and enforces its timeout, its cancellation and the node's lease.
 //!
-//! An attempt that times out or returns an error is retried according to the handler's options. A
-//! panic is a permanent failure, because it indicates a bug. The same applies to arguments that
-//! cannot be deserialized.
+//! An attempt that times out, panics or returns an error is retried according to the handler's
+//! options. Arguments that cannot be deserialized are a permanent failure.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -126,7 +126,7 @@ impl Batch {
         self
     }
 
-    /// Makes the jobs inherit the trace context and metadata of `parent`, the job whose handler
+    /// Makes the jobs inherit the tenant, priority, trace and metadata of `parent`, the job whose handler
     /// enqueues the batch.
     #[doc(hidden)]
     #[must_use]

@@ -5,11 +5,10 @@
 
 use std::collections::HashMap;
 
-use meshwork_protocol::store::inspect::bounds::LIST_MAX;
-use meshwork_protocol::store::{JobIdentity, ReadIdentities};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::JobIdentity;
 
-use super::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use crate::store::messages::StoreRecipient;
+use super::enqueue::{EnqueueError, UntypedEnqueue};
 
 /// The requests whose ids the user has chosen.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +39,11 @@ impl ChosenIds {
         self.0.is_empty()
     }
 
+    /// Returns the ids.
+    pub fn ids(&self) -> Vec<JobId> {
+        self.0.iter().map(|it| it.id).collect()
+    }
+
     /// Compares the requests with each other, and with the `stored` jobs that have their ids.
     ///
     /// # Errors
@@ -47,34 +51,5 @@ impl ChosenIds {
     pub fn compare(&self, stored: &[JobIdentity]) -> Result<(), EnqueueError> {
         let mut first: HashMap<_, _> = stored.iter().map(|it| (it.id, it)).collect();
         Ok(self.0.iter().try_for_each(|it| it.check_repeats(first.entry(it.id).or_insert(it)))?)
-    }
-
-    /// Reads the jobs that have the ids, and [compares](Self::compare) the requests with them.
-    ///
-    /// # Errors
-    /// Also returns the store's errors.
-    pub async fn check(&self, store: &StoreRecipient<ReadIdentities>) -> Result<(), EnqueueError> {
-        let mut stored = Vec::new();
-        for requests in self.0.chunks(LIST_MAX) {
-            let jobs = requests.iter().map(|it| it.id).collect();
-            stored.extend(store.call(ReadIdentities { jobs }).await?);
-        }
-        self.compare(&stored)
-    }
-
-    /// [Checks](Self::check) the requests if an insert has found that one of their ids exists.
-    ///
-    /// # Errors
-    /// Fails like `check`.
-    pub async fn check_inserted(
-        &self,
-        store: &StoreRecipient<ReadIdentities>,
-        accepted: &[Accepted],
-    ) -> Result<(), EnqueueError> {
-        let exists = |it: &Accepted| it.duplicate && it.id == it.requested;
-        if self.is_empty() || !accepted.iter().any(exists) {
-            return Ok(());
-        }
-        self.check(store).await
     }
 }

@@ -112,9 +112,10 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// |---|---|---|---|
 /// | arguments | up to 1 MiB as JSON | | `ArgumentsTooLarge` |
 /// | `key`, `unique`, `serial` | up to 256 bytes | none | `KeyTooLong` |
-/// | `tenant`, `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
-/// | `priority` | any `i16` | 0 | |
-/// | `max_attempts` | 1 or more | set by the handler's `JobOptions`, or else 5 | `NoAttempts` |
+/// | `tenant` | 1 to 64 bytes of visible text | that of the enqueueing handler, or else `default` | `BadName` |
+/// | `queue` | 1 to 64 bytes of visible text | `default` | `BadName` |
+/// | `priority` | any `i16` | that of the enqueueing handler, or else 0 | |
+/// | `max_attempts` | 1 or more | set by the handler's `JobOptions`, or else no count: retries last three days | `NoAttempts` |
 /// | `timeout` | 1 ms or more | set by the handler's `JobOptions`, or else 15 minutes | `NoTime` |
 /// | `debounce` | a key of 1 to 256 bytes, and 1 ms to 365 days | none | `Debounce` |
 /// | jobs per batch | up to 65,536 | | `BatchTooLarge` |
@@ -224,8 +225,8 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Sets the tenant that the job belongs to, 1 to 64 bytes of visible text. Defaults to
-    /// `default`.
+    /// Sets the tenant that the job belongs to, 1 to 64 bytes of visible text. Defaults to the
+    /// tenant of the enqueueing handler, and elsewhere to `default`.
     #[must_use]
     pub fn tenant(self, tenant: impl AsRef<str>) -> Self {
         self.change(|request| {
@@ -250,7 +251,8 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Sets the job's priority. Jobs with a higher priority start first. Defaults to 0.
+    /// Sets the job's priority. Jobs with a higher priority start first. Defaults to the priority
+    /// of the enqueueing handler, and elsewhere to 0.
     #[must_use]
     pub fn priority(self, priority: i16) -> Self {
         self.set(|request| (request.priority, request.given.priority) = (priority, None))
@@ -460,8 +462,8 @@ impl<J: Job> Enqueue<J> {
 
     /// Sets the maximum number of attempts, at least 1, overriding the handler's option.
     ///
-    /// Attempts that are interrupted by a node crash count towards the limit. To rule out a second
-    /// start after any kind of interruption, use [`at_most_once`](Self::at_most_once).
+    /// Attempts that are interrupted by a node crash count towards the limit. With one attempt, only
+    /// a manual retry by its id repeats a failed or interrupted job.
     #[must_use]
     pub fn max_attempts(self, attempts: u32) -> Self {
         self.change(|request| {

@@ -13,6 +13,7 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 use futures_util::FutureExt;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::store::ReadIdentities;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::flows::compensation::{DropCompensations, IsKeyUnwinding};
@@ -36,7 +37,6 @@ use meshwork_protocol::store::inspect::trace::{
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
-use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };

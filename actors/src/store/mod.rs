@@ -7,6 +7,7 @@ pub mod bounds;
 pub mod census;
 mod clock;
 pub(crate) mod health;
+mod identities;
 pub mod memory;
 pub mod messages;
 mod migrated;

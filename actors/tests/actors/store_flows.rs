@@ -71,6 +71,10 @@ fn open(path: &Path) -> StoreHandle {
 async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle {
     store.close().await;
     let revert = "
+        ALTER TABLE job_states DROP failing_ms; ALTER TABLE jobs DROP first_arguments;
+        ALTER TABLE job_states DROP named_by; ALTER TABLE job_states DROP named_run;
+        DROP INDEX meshwork_failed_keys; DROP INDEX meshwork_failed_leaders;
+        CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key) WHERE state = 6;
         ALTER TABLE job_states DROP is_declared;
         ALTER TABLE job_states DROP strikes; ALTER TABLE nodes DROP struck; DROP TABLE meshwork_subscribers;
         ALTER TABLE job_states DROP deferred_key; DROP INDEX meshwork_successors; ALTER TABLE meshwork_mail DROP successor;

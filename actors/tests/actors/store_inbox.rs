@@ -72,7 +72,9 @@ fn every_option_of_a_request_survives_the_json_form() {
     ] {
         let request = request.into_untyped().unwrap();
         let read = read_jobs(write_job(&request).unwrap().as_bytes()).unwrap();
-        assert_eq!(format!("{read:?}"), format!("{:?}", [request]));
+        // The JSON form does not say which values meshwork has given to the request.
+        let [read, request] = [&read[0], &request].map(|it| format!("{it:?}"));
+        assert_eq!(read.split("given: ").next(), request.split("given: ").next());
     }
 }
 

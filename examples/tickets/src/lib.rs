@@ -1,7 +1,5 @@
 //! The service's jobs: an order is charged, gets a seat from its concert's actor, and is confirmed.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use meshwork::prelude::*;
 use meshwork::{AnyError, MeshBuilder};
@@ -10,13 +8,7 @@ use sqlx::PgPool;
 
 /// Configures a node, for `main` and for the tests.
 pub fn node(store: Store, pool: PgPool) -> MeshBuilder {
-    let for_days = JobOptions::new().retry_for(Duration::from_hours(72));
-    Mesh::on(store)
-        .slots(4)
-        .data(pool)
-        .job_with(fulfil, for_days.clone())
-        .job_with(AnyError(confirm), for_days)
-        .durable_actor::<Concert>()
+    Mesh::on(store).slots(4).data(pool).job(fulfil).job(AnyError(confirm)).durable_actor::<Concert>()
 }
 
 /// Stores an order and its job in one transaction, so that neither can exist without the other.

@@ -87,7 +87,7 @@ pub const EXCLUSIVE_RUN_MAX: Duration = Duration::from_secs(5);
 ///
 /// A job that keeps crashing its node interrupts other jobs too. With this limit, 60 of 64
 /// one-second suspects get to run alone over the repeated crashes, so the innocent jobs lose only
-/// one of their five attempts.
+/// one attempt.
 pub const EXCLUSIVE_RUNS_TOTAL_MAX: Duration = Duration::from_secs(15);
 
 /// The delay before retrying a failed write of an attempt's start or result.

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use super::bounds::UNREADABLE_STATE_DELAY;
 use crate::id::{HandlerName, JobId, QueueName};
-use crate::job::JobState;
 use crate::job::encoding::Unreadable;
+use crate::job::encoding::phrases::ARGUMENTS_UNDECODABLE;
+use crate::job::{AttemptEnd, JobState};
 use crate::store::inspect::waits::WaitReason;
 use crate::store::{JobRow, JobSummary};
 use crate::time::Instant;
@@ -109,19 +110,35 @@ pub fn unreadable(message: JobSummary) -> Option<ActorStall> {
     Some(ActorStall::UnreadableState { error })
 }
 
+/// Makes a message that this node cannot decode wait for a node that can, so that its actor does
+/// not skip it.
+pub fn wait_for_reader(end: AttemptEnd) -> AttemptEnd {
+    let AttemptEnd::BadArguments(error) = end else { return end };
+    let error = format!("{ARGUMENTS_UNDECODABLE}{error}");
+    AttemptEnd::NotStarted { error, delay: UNREADABLE_STATE_DELAY }
+}
+
 /// Tracks for how long the job that a call waits for has been failing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FailureStreak(Option<(JobId, Instant)>);
+pub struct FailureStreak {
+    /// The job and its number of attempts at the previous check.
+    seen: Option<(JobId, u32)>,
+    since: Option<Instant>,
+}
 
 impl FailureStreak {
-    /// Notes the job's current `row`, and returns its error if the call has to end.
+    /// Notes the job's current `row`. Returns its error if it has just failed, and had already
+    /// failed [`CALL_FAILURES_MAX`] ago.
     pub fn observe<'a>(&mut self, row: &'a JobRow, now: Instant) -> Option<&'a str> {
-        let known = self.0.take().filter(|it| it.0 == row.id);
+        let before = self.seen.replace((row.id, row.attempts)).filter(|it| it.0 == row.id);
+        self.since = self.since.filter(|_| before.is_some() && row.last_error.is_some());
         let error = row.last_error.as_deref()?;
-        // A running job keeps the error of its previous attempt, which may be long past.
-        let is_waiting = row.state == JobState::Failed;
-        self.0 = known.or(is_waiting.then_some((row.id, now)));
-        (is_waiting && now >= self.0?.1 + CALL_FAILURES_MAX).then_some(error)
+        // A running job keeps the error of its previous attempt, which may be long past. A short
+        // backoff can pass between two checks, and then only the number of attempts shows it.
+        if row.state != JobState::Failed && before.is_none_or(|it| it.1 >= row.attempts) {
+            return None;
+        }
+        (now >= *self.since.get_or_insert(now) + CALL_FAILURES_MAX).then_some(error)
     }
 }
 

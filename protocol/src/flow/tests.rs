@@ -255,7 +255,7 @@ fn results_and_backoffs_need_no_notes() {
     });
     assert_eq!(notes(it), None);
     assert_eq!((&*second.name, second.forgets), ("\u{1}backoff 1 ship", vec![first.name]));
-    let state = r#"{"step":"ship","serial":1,"run":1,"failures":2,"error":"the step `ship` failed (attempt 2 of 3): declined"}"#;
+    let state = r#"{"step":"ship","serial":1,"run":1,"failures":2,"since_ms":0,"error":"the step `ship` failed (attempt 2 of 3): declined"}"#;
     assert_eq!(second.value.result(), Some(state));
 
     let steps = vec![StepRecord::new(second.name, 1, 0, Some(state.into()), Some(5))];

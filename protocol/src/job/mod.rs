@@ -2,6 +2,7 @@
 
 pub mod decode;
 pub mod defaults;
+mod disposition;
 pub mod encoding;
 pub mod fields;
 pub mod handlers;
@@ -125,6 +126,13 @@ impl JobSpec {
         self.terms.at_most_once || self.max_attempts == 1
     }
 
+    /// Returns `true` if the job can be inserted and started in a single write to the store. This
+    /// requires that the job may be repeated, and has no unique key, expiry or prerequisites.
+    pub fn may_start_at_once(&self) -> bool {
+        let Terms { unique, expires, after, .. } = &self.terms;
+        !self.runs_once() && unique.is_none() && expires.is_none() && after.is_none()
+    }
+
     /// Decides what happens to the job if its node's lease expires while the handler is running.
     ///
     /// Normally the job is requeued after `delay`, and the attempt does not count. A job that
@@ -206,13 +214,6 @@ pub struct Prerequisite {
 }
 
 impl Terms {
-    /// Returns `true` if the job can be inserted and started in a single write to the store. This
-    /// requires that the job has no unique key, expiry or prerequisites, and is not an at-most-once job.
-    pub fn may_start_at_once(&self) -> bool {
-        let Self { at_most_once, unique, expires, after, .. } = self;
-        !at_most_once && unique.is_none() && expires.is_none() && after.is_none()
-    }
-
     /// Returns `true` if a batch handler's job may wait for a chunk to fill. Jobs with a serial key
     /// are excluded, because they form their own chunks. At-most-once jobs are excluded, because a
     /// failed chunk may run a job twice.
@@ -420,13 +421,13 @@ impl ClaimedJob {
 
     /// Returns `true` if the job may be claimed and started in one write.
     ///
-    /// This excludes crash suspects and at-most-once jobs, because the executor decides when they
+    /// This excludes crash suspects and jobs that run once, because the executor decides when they
     /// start. It excludes jobs with an expiry, because only a [`Start`](crate::store::Start)
     /// request checks the expiry. It also excludes the timers of durable actors, which are never
     /// started.
     pub fn may_start_at_once(&self) -> bool {
-        let Terms { at_most_once, expires, .. } = &self.spec.terms;
-        !self.is_suspect && !at_most_once && expires.is_none() && !self.spec.is_timer()
+        let spec = &self.spec;
+        !self.is_suspect && !spec.runs_once() && spec.terms.expires.is_none() && !spec.is_timer()
     }
 
     /// Returns `true` if the job must be rerun alone. `shared` is the result of the batch handler's

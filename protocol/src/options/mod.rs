@@ -118,7 +118,7 @@ macro_rules! options {
 }
 
 options! {
-    /// Id of the job. Enqueueing the same id again has no effect.
+    /// Id of the job. Enqueueing the same job again has no effect, and a different job is refused.
     id: JobId { identifies_job: true, suits_schedule: false }
     /// Routing key: jobs with the same key run on the same node, as long as that node has capacity.
     key: String {}

@@ -48,8 +48,9 @@ pub use self::jobs::attempts::{
 pub use self::jobs::bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
 pub use self::jobs::cancel::{Cancel, Cancelled};
 pub use self::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim};
-pub use self::jobs::identity::{JobIdentity, ReadIdentities};
+pub use self::jobs::identity::JobIdentity;
 pub use self::jobs::insert::{Insert, Inserted, NewJob};
+pub use self::jobs::lookup::ReadIdentities;
 pub use self::jobs::lookup::{JobRow, Lookup};
 pub use self::jobs::polls::{NextDue, Unserved, UnservedHandler, Upcoming};
 pub use self::jobs::prerequisites::{PrerequisitePage, ReadPrerequisites};

@@ -7,6 +7,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Insert, Inserted, JobIdentity, Leases, ReadIdentities};
 use serde_json::json;
 
+use crate::cli::command::running_tenant;
 use crate::cli::database;
 use crate::cli::jobs::args::EnqueueArgs;
 use crate::cli::jobs::import;
@@ -18,7 +19,8 @@ pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
         let store = admin.store();
         let flags = JobJson::parse(&serde_json::to_vec(&args.options)?)?;
-        let flags = JobJson { handler: args.handler.clone(), ..flags };
+        let mut flags = JobJson { handler: args.handler.clone(), ..flags };
+        flags.options.tenant = flags.options.tenant.or(running_tenant());
         let maker = JobFactory::new(flags, store.call(Leases).await?);
         Ok(match &args.from {
             None => {

@@ -80,6 +80,7 @@ mod tests {
     use crate::jobs::Due;
     use crate::membership::HashRing;
     use meshwork_protocol::job::Terms;
+    use meshwork_protocol::job::retries::UNCOUNTED;
     use meshwork_protocol::store::jobs::defaults::Inherits;
     use meshwork_test_support::stores::json_cases::{DURATIONS, TIMESTAMPS};
 
@@ -98,7 +99,7 @@ mod tests {
         let spec = made.unwrap().spec;
         assert_eq!(&*spec.arguments, r#"{"z": 1.0, "a": 12345678901234567890123}"#);
         assert_eq!((spec.tenant.as_str(), spec.priority), ("acme", 3));
-        assert_eq!((spec.due, spec.max_attempts), (Due::At { unix_ms: 7 }, 5));
+        assert_eq!((spec.due, spec.max_attempts), (Due::At { unix_ms: 7 }, UNCOUNTED));
         let line = br#"{"handler":"crop","tenant":"b","priority":-1,"delay":"2s","key":"k","max_attempts":1}"#;
         let spec = maker.of_line(line).unwrap().spec;
         assert_eq!((spec.handler.as_str(), &*spec.arguments), ("crop", "null"));
@@ -132,7 +133,7 @@ mod tests {
             inherits: Inherits { queue: true, attempts: true },
             ..Terms::default()
         };
-        assert_eq!((&spec.terms, spec.max_attempts), (&terms, 5));
+        assert_eq!((&spec.terms, spec.max_attempts), (&terms, UNCOUNTED));
         assert_eq!(spec.overrides.timeout, Some(Duration::from_secs(60)));
     }
 

@@ -1,8 +1,7 @@
 //! Loads a job's journal before its handler runs, and decides afterwards how the attempt ends.
 
-use std::time::Duration;
-
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
@@ -10,8 +9,7 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::notices::MailRouter;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
-use meshwork_protocol::job::AWAITING_KEY;
-use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
+use meshwork_protocol::job::{AWAITING_KEY, AttemptEnd, Disposition, RetryPolicy};
 use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::Continued;
 
@@ -33,13 +31,6 @@ pub(crate) fn layer(
 ) -> LocalBoxFuture<'static, AttemptEnd> {
     Box::pin(async move {
         let cx = JobContext(attempt);
-        if is_flow
-            && !cx.0.job.has_steps
-            && cx.0.job.spec.terms.unique.is_some()
-            && let Some(end) = Box::pin(await_key(&cx)).await
-        {
-            return end;
-        }
         if (is_flow || cx.0.job.has_steps)
             && let Some(end) = Box::pin(load(&cx, runner.version(), is_flow)).await
         {
@@ -93,6 +84,13 @@ async fn load(cx: &JobContext, version: u32, is_flow: bool) -> Option<AttemptEnd
         Ok(known) => known,
         Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
     };
+    if is_flow
+        && known.flow.steps.is_empty()
+        && job.spec.terms.unique.is_some()
+        && let Some(end) = await_key(cx).await
+    {
+        return Some(end);
+    }
     let polls = WaitPolls::new(&known, job.spec.terms.serial.is_some());
     let (hints, has_output) = (hints.filter(|_| !known.quiet.is_empty()), known.flow.has_output);
     let mut journal = Journal::new(known.flow, version);

@@ -81,8 +81,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Registers an async handler with the default options: 5 attempts, each with a 15-minute
-    /// timeout.
+    /// Registers an async handler with the default options: retries for three days, and a timeout of
+    /// 15 minutes for each attempt.
     ///
     /// See [`Job`] for what happens when a handler fails.
     ///
@@ -198,7 +198,8 @@ impl MeshBuilder {
     ///
     /// A synchronous function cannot be interrupted. If an attempt times out or the node loses its
     /// lease, the attempt counts as finished, but the function keeps running, possibly at the same
-    /// time as the next attempt.
+    /// time as the next attempt. If the job has a unique, serial, debounce or limit key, an attempt
+    /// that times out lasts until the function returns.
     pub fn job_blocking_with<J, Args, H>(mut self, handler: H, options: JobOptions) -> Self
     where
         J: Job,

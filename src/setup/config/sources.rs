@@ -371,7 +371,7 @@ mod tests {
     /// Returns a builder with every ranged setting at the bound that `end` picks.
     fn builder_at_bound(end: fn(&str) -> &str) -> MeshBuilder {
         let ranges = Setting::all().iter().map(|setting| (setting.key(), setting.range()));
-        ranges.fold(Mesh::builder("a").store(crate::Store::memory()), |builder, (key, range)| {
+        ranges.fold(Mesh::builder("a").store(Store::memory()), |builder, (key, range)| {
             let is_range = range.starts_with(|first: char| first.is_ascii_digit());
             if !is_range || key == "id" {
                 return builder;

@@ -68,7 +68,11 @@ pub(super) fn node_named(name: &str, log: &Log, handler: impl Handler) -> MeshBu
         handler(cx, Log::clone(&log)).await
     };
     let options = JobOptions::new().max_attempts(3).backoff_by(|_| HOUR);
-    Mesh::builder(name).store(Store::memory()).data(log.clone()).job(note).job_with(flow, options)
+    Mesh::builder(name)
+        .store(Store::memory())
+        .data(log.clone())
+        .job_with(note, JobOptions::new().max_attempts(1))
+        .job_with(flow, options)
 }
 
 pub(super) async fn start(handler: impl Handler) -> (TestMesh, Ticket<Flow>, Log) {

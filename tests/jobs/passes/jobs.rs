@@ -169,9 +169,9 @@ async fn worker_handler_error_determines_whether_job_is_retried() {
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), failed("not ever", 2));
     assert_eq!(failures(events).await, ["not yet", "not ever"]);
 
-    // A panic and invalid arguments are both bugs, so neither is retried.
-    let ticket = mesh.enqueue(Enqueue::new(&Panics)).await.unwrap();
-    let Outcome::Failed { error, attempts: 1 } = mesh.outcome(&ticket).await.unwrap() else {
+    // A panic is a failed attempt, but invalid arguments are not retried.
+    let ticket = mesh.enqueue(Enqueue::new(&Panics).max_attempts(2)).await.unwrap();
+    let Outcome::Failed { error, attempts: 2 } = mesh.outcome(&ticket).await.unwrap() else {
         panic!()
     };
     assert!(error.contains("no such luck"), "{error}");

@@ -49,7 +49,7 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
         .start()
         .await
         .unwrap();
-    let jobs = (0..JOBS).map(|_| Enqueue::new(&Counted { ms: 30 }).max_attempts(1));
+    let jobs = (0..JOBS).map(|_| Enqueue::new(&Counted { ms: 30 }).max_attempts(2));
     let tickets = mesh.enqueue_all(jobs).await.unwrap();
     within(async {
         while begun.load(Ordering::Relaxed) < 8 {

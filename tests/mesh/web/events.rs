@@ -15,10 +15,10 @@ async fn stalled_reader_gets_the_number_of_missed_events_instead_of_a_backlog() 
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let mut stalled = socket.connect(page.address()).await.unwrap();
-    stalled
-        .write_all(b"GET /api/v1/dashboard/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await
-        .unwrap();
+    let token = page.url().rsplit('=').next().unwrap().to_owned();
+    let headers = format!("Host: localhost\r\nAuthorization: Bearer {token}");
+    let request = format!("GET /api/v1/dashboard/events HTTP/1.1\r\n{headers}\r\n\r\n");
+    stalled.write_all(request.as_bytes()).await.unwrap();
     stalled.peek(&mut [0]).await.unwrap();
 
     let mut steady =

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::web::ANONYMOUS;
 use meshwork_test_support::web::{Running, ask, meshwork, send, status};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
@@ -24,7 +25,9 @@ async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
         ("GET /", &["Host: evil.example"], 421),
         ("GET /api/v1/jobs", &["Host: localhost.evil.example"], 421),
         ("GET /api/v1/jobs", &["Host: evil.example", "X-Forwarded-Host: localhost"], 421),
-        ("GET /api/v1/jobs", &["X-Forwarded-For: 192.0.2.1"], 401),
+        ("GET /api/v1/jobs", &[ANONYMOUS], 401),
+        ("GET /metrics", &[ANONYMOUS], 200),
+        ("GET /metrics", &[ANONYMOUS, "X-Forwarded-For: 192.0.2.1"], 401),
         ("GET /api/v1/dashboard/events", &["Sec-Fetch-Site: cross-site"], 403),
         ("DELETE /", &[], 405),
         ("OPTIONS /api/v1/queues/q/pause", &["Origin: http://evil.example"], 405),

@@ -46,7 +46,7 @@ async fn invoice(Invoice(n): Invoice, cx: FlowContext) -> Result<u32, JobError> 
 }
 
 fn is_taken<T>(result: Result<T, CallError>) -> bool {
-    matches!(result, Err(CallError::Enqueue(EnqueueError::IdTaken(_))))
+    result.is_err_and(|error| matches!(error, CallError::Enqueue(EnqueueError::IdTaken(_))))
 }
 
 /// Reuses ids through a node and through a client.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use meshwork_test_support::web::ANONYMOUS;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Running, meshwork};
 use serde_json::{Value, json};
@@ -85,14 +86,13 @@ async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_onc
 }
 
 #[test_macros::actix]
-async fn local_client_is_a_viewer_and_cannot_forge_log_lines() {
+async fn local_client_needs_the_token_and_cannot_forge_log_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), &format!("{NODE} --http-redact-all")).await;
-    let (local, mut roles) = (Api::new(node.address, ""), Vec::new());
-    for api in [&api, &local, &local.with_token("that-of-the-last-start")] {
-        roles.push(api.ok("GET /session").await["role"].take());
-    }
-    assert_eq!(roles, ["operator", "viewer", "viewer"]);
+    let local = Api::new(node.address, "");
+    local.with(ANONYMOUS).expect(401, "GET /session", "").await;
+    local.with_token("that-of-the-last-start").expect(401, "GET /session", "").await;
+    assert_eq!(api.ok("GET /session").await["role"], "operator");
     assert_eq!(api.ok("GET /session").await["redacts"], true);
     api.expect(404, "POST /schedules/a%0Ameshwork::audit%1B%5B2J/pause", "").await;
     node.interrupt().await;

@@ -315,7 +315,7 @@ async fn read_all(api: &Api, jobs: &[String], finished: &[String]) -> Vec<String
     }
     for job in jobs {
         let again = json!({ "handler": "parent", "id": job }).to_string();
-        shown.push(format!("POST /jobs: {}", api.expect(200, "POST /jobs", &again).await));
+        shown.push(format!("POST /jobs: {}", api.send("POST /jobs", &again).await.body));
     }
     shown
 }

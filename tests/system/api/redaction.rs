@@ -21,10 +21,12 @@ async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
         let arguments = json!({ "a": [{ "PassWord": SECRET }], "z": "x".repeat(padding) });
         let metadata = json!({ "password": SECRET });
         let job = json!({ "handler": "echo", "arguments": arguments, "metadata": metadata });
-        let outcome = api.run(job).await;
+        let outcome = api.run(job.clone()).await;
         let id = text(&outcome["id"]);
-        let again = json!({ "handler": "other", "id": id }).to_string();
-        shown.extend([outcome, api.expect(200, "POST /jobs", &again).await]);
+        let other = json!({ "handler": "other", "id": id }).to_string();
+        shown.extend([outcome, api.expect(409, "POST /jobs", &other).await]);
+        let again = json!({ "handler": "echo", "arguments": job["arguments"], "id": id });
+        shown.push(api.expect(200, "POST /jobs", &again.to_string()).await);
         for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
             shown.push(api.ok(&route.replace("{id}", &id)).await);
         }

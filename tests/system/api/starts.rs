@@ -67,7 +67,10 @@ async fn check(dir: &ShellDir, db: &str) {
     cli(0, "signal --handler relay --tenant acme k line --start 4", &id);
     assert_eq!(api.outcome(&id).await["status"], "succeeded");
     assert_eq!(mesh.signal_or_start(signal("a"), relay(1)).await.unwrap().id(), a.id());
-    let reused = mesh.signal_or_start(signal("c"), relay(1).id(a.id())).await;
+    let other = mesh.signal_or_start(signal("c"), relay(1).id(a.id())).await.unwrap_err();
+    assert!(other.to_string().contains("belongs to a job with other arguments"), "{other}");
+    let arguments = mesh.job_details(a.id()).await.unwrap().unwrap().arguments;
+    let reused = mesh.signal_or_start(signal("c"), relay(arguments.parse().unwrap()).id(a.id())).await;
     assert_eq!(reused.unwrap_err(), SignalError::Finished(a.id()));
     assert_eq!(api.find("handler=relay").await, [id]);
 

@@ -88,8 +88,9 @@ async fn each_route_answers_each_role_as_it_does_in_actix_web() {
 #[test_macros::actix]
 async fn local_policy_admits_no_client_whose_address_is_unknown() {
     let (_dashboard, address) = start(Access::local()).await;
-    Api::new(address, "/peers").ok("GET /session").await;
-    Api::new(address, "/admin/jobs").expect(401, "GET /session", "").await;
+    assert_eq!(Api::new(address, "/peers").raw("GET /metrics").await.status, 200);
+    assert_eq!(Api::new(address, "/admin/jobs").raw("GET /metrics").await.status, 401);
+    Api::new(address, "/peers").expect(401, "GET /session", "").await;
 }
 
 #[test_macros::actix]

@@ -254,9 +254,12 @@ async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_comm
     let said = join(run_printed("postgres", &name), work).await.0.unwrap_err();
     assert!(said.contains("is in use by process") && said.contains("nightly"), "{said}");
     app.batch_execute("COMMIT").await.unwrap();
-    run_printed("postgres", &name).await.unwrap();
-    for from in 0..MIGRATIONS.len() {
-        let said = run_printed("postgres", &name).await.unwrap_err();
-        assert!(said.contains("but the database has version"), "{said}");
+    // The second run finds nothing to do.
+    for _ in 0..2 {
+        run_printed("postgres", &name).await.unwrap();
+        assert_eq!(
+            SERVER.ask(&name, "SELECT version FROM meshwork.store"),
+            MIGRATIONS.len().to_string()
+        );
     }
 }

@@ -1,8 +1,19 @@
 //! Tests which copies of a database start paused, and that SQL refuses an id of another job.
 
-use meshwork::Store;
+use meshwork::JobId;
+use meshwork::prelude::*;
 use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+use tokio_postgres::NoTls;
+
+#[derive(Serialize, Deserialize)]
+struct Pay(u32);
+
+impl Job for Pay {
+    const NAME: &'static str = "pay";
+    type Output = ();
+}
 
 #[test]
 fn only_a_logical_copy_with_unfinished_jobs_is_paused() {
@@ -32,6 +43,9 @@ fn only_a_logical_copy_with_unfinished_jobs_is_paused() {
     for (from, to) in [("live", "copy"), ("copy", "second_copy")] {
         restore(from, to);
         assert!(is_paused(to));
+        server.ask(to, &format!("ALTER DATABASE {to} SET default_transaction_read_only = on"));
+        assert!(is_paused(to), "listing the queues needs no write access");
+        server.ask("postgres", &format!("ALTER DATABASE {to} RESET ALL"));
         assert!(run(to, "jobs").contains("paused queue bank"));
         assert!(run(to, "resume --restored").contains("resumed queues: 2"));
         assert!(!is_paused(to) && !run(to, "jobs").contains("paused"));
@@ -42,7 +56,16 @@ fn only_a_logical_copy_with_unfinished_jobs_is_paused() {
 async fn chosen_id_belongs_to_one_job() {
     let server = Server::start(false);
     let store = Store::postgres(&server.url("postgres")).unwrap();
-    meshwork_test_support::defaults::chosen_ids_are_checked(store).await;
+    meshwork_test_support::defaults::chosen_ids_are_checked(store.clone()).await;
+
+    let node = Mesh::on(store).status_socket(None).job(async |_: Pay| Ok(()));
+    let (mesh, id) = (node.start().await.unwrap(), JobId::new());
+    let (app, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
+    actix::spawn(connection);
+    mesh.enqueue_in(&app, Enqueue::new(&Pay(1)).id(id)).await.unwrap();
+    let other = mesh.enqueue_in(&app, Enqueue::new(&Pay(2)).id(id)).await;
+    assert!(matches!(other, Err(EnqueueError::IdTaken(_))), "{other:?}");
+
     let enqueue = |rest: &str| {
         let sql = format!(
             "SELECT meshwork.enqueue({rest}, id => '01890000-0000-7000-8000-000000000000')"

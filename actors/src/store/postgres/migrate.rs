@@ -99,7 +99,10 @@ pub(super) fn prepare(
             let (database, found) = (options.to_string(), found.number());
             return Err(ConnectError::Older { database, found });
         }
-        Ok(migrator.upgrade(found).await?.id)
+        let id = migrator.upgrade(found).await?.id;
+        // Every write does this first, so it may fail here, as it does for a read-only role.
+        _ = migrator.row("SELECT meshwork.pause_if_restored()").await;
+        Ok(id)
     })
 }
 

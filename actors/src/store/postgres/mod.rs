@@ -56,6 +56,7 @@ use actix_rt::ArbiterHandle;
 use actix_rt::time::Instant;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::ReadIdentities;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
@@ -81,7 +82,6 @@ use meshwork_protocol::store::inspect::trace::{
 use meshwork_protocol::store::jobs::affinity::Route;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
-use meshwork_protocol::store::jobs::identity::ReadIdentities;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
 };

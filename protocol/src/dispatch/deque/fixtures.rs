@@ -35,7 +35,7 @@ pub(crate) fn spec(n: u64) -> JobSpec {
         tenant: Tenant::default_tenant(),
         priority: 0,
         due: Due::AtOnce,
-        max_attempts: 1,
+        max_attempts: 2,
         pinned: false,
         origin: node("a"),
         enqueued_ms: 0,

@@ -9,19 +9,6 @@ use serde_json::value::RawValue;
 
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::JobSpec;
-use crate::store::request::Request;
-
-/// Reads the identities of jobs.
-#[derive(Clone, Debug)]
-pub struct ReadIdentities {
-    /// The ids of the jobs.
-    pub jobs: Vec<JobId>,
-}
-
-impl Request for ReadIdentities {
-    /// The jobs that are known, in the order of the request.
-    type Response = Vec<JobIdentity>;
-}
 
 /// The parts of a request that a repeat must share with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,18 +43,26 @@ impl JobIdentity {
             Some((own, stored)) if !is_same_json(own, stored) => "other arguments",
             _ => return Ok(()),
         };
-        Err(IdTaken { id: self.id, difference })
+        Err(IdTaken::new(self.id, difference))
     }
 }
 
 /// The error returned when a chosen id belongs to a different job. It reveals nothing about that job,
 /// which may be another tenant's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IdTaken {
     /// The id.
     pub id: JobId,
-    difference: &'static str,
+    difference: Box<str>,
+}
+
+impl IdTaken {
+    /// `difference` says what the stored job has, such as "another tenant".
+    #[doc(hidden)]
+    pub fn new(id: JobId, difference: &str) -> Self {
+        Self { id, difference: difference.into() }
+    }
 }
 
 impl fmt::Display for IdTaken {

@@ -19,7 +19,7 @@ pub struct NewJob {
     /// [admitted](crate::store::limits::gates::admit_insert) by a mesh-wide limit.
     pub claim: bool,
     /// Whether to also start the job if it is claimed, so that its handler can run right after the
-    /// commit. Ignored for a timer, and if the job's [terms](crate::job::Terms::may_start_at_once)
+    /// commit. Ignored for a timer, and if the job's [options](JobSpec::may_start_at_once)
     /// do not allow it.
     pub start: bool,
 }
@@ -32,7 +32,7 @@ impl NewJob {
         self.claim
             && self.affinity == *node
             && self.spec.due == crate::job::Due::AtOnce
-            && terms.may_start_at_once()
+            && self.spec.may_start_at_once()
             && !(terms.is_exclusive() || terms.limit.is_some() || terms.inherits.any())
             && terms.named_by.is_none()
     }

@@ -2,11 +2,24 @@
 
 use std::sync::Arc;
 
+use super::identity::JobIdentity;
 use crate::id::JobId;
 use crate::job::progress::Progress;
 use crate::job::{FinalCause, JobState, Recorded};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
+
+/// Reads the identities of jobs.
+#[derive(Clone, Debug)]
+pub struct ReadIdentities {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for ReadIdentities {
+    /// The jobs that are known, in the order of the request.
+    type Response = Vec<JobIdentity>;
+}
 
 /// Reads the status of jobs by id.
 #[derive(Clone, Debug)]

@@ -27,7 +27,7 @@ pub const INTERRUPTED: &str = "interrupted by the crash of its node";
 /// The error recorded for a job whose node's lease expired while the job was running.
 pub const LEASE_EXPIRED: &str = "interrupted by the expiry of its node's lease";
 
-/// The error recorded for an at-most-once job that was aborted by the shutdown of its node.
+/// The error recorded for a job with one attempt that was aborted by the shutdown of its node.
 pub const STOPPED: &str = "interrupted by the shutdown of its node";
 
 /// The way a lease ended. The discriminants are stored in databases and must not change.
@@ -97,7 +97,7 @@ impl LeaseEnd {
 ///   alone, and those that follow count against its `crash_budget`.
 /// - **Shutdown.** A handler that is aborted by an orderly shutdown costs the job nothing.
 ///
-/// In all three cases, an at-most-once job that had been started is marked dead.
+/// In all three cases, a started job that has only one attempt is marked dead.
 #[doc(alias = "poison_job")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashRule {

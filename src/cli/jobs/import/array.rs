@@ -20,13 +20,12 @@ const ITEM_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
     let progress = ReadProgress::default();
     let mut json = Deserializer::from_reader(CountingReader { input, progress: &progress });
-    let mut items = Items { spool, progress: &progress, count: 0, undecoded_line: None };
+    let mut items = Items { spool, progress: &progress, count: 0, item_line: 0 };
     loop {
         json.deserialize_seq(&mut items).map_err(|e| match e.to_string() {
             _ if e.is_io() => e.into(),
-            text if text.starts_with("invalid unicode") || items.undecoded_line.is_some() => {
-                let line = items.undecoded_line.unwrap_or(progress.line.get());
-                io::Error::other(format!("line {line}: {NOT_TEXT}"))
+            text if text.starts_with("invalid unicode") || text.starts_with(NOT_TEXT) => {
+                io::Error::other(format!("line {}: {NOT_TEXT}", items.item_line))
             }
             text => io::Error::other(format!("invalid JSON array: {text}")),
         })?;
@@ -85,8 +84,8 @@ struct Items<'a> {
     spool: &'a mut Spool,
     progress: &'a ReadProgress,
     count: u64,
-    /// The first line of an item that could not be decoded.
-    undecoded_line: Option<u64>,
+    /// A line of the item that was read last.
+    item_line: u64,
 }
 
 impl<'de> Visitor<'de> for &mut Items<'_> {
@@ -97,7 +96,11 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        while let Some(item) = array.next_element::<Box<RawValue>>()? {
+        loop {
+            let item = array.next_element::<Box<RawValue>>();
+            // After an error the parser reads on, so the line is noted now.
+            self.item_line = self.progress.line.get();
+            let Some(item) = item? else { return Ok(()) };
             let json = item.get();
             if self.count == 0 && !json.starts_with('{') {
                 return Err(Error::custom(r#"expected objects such as {"arguments": 1} as items"#));
@@ -105,14 +108,13 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
             self.count += 1;
             self.progress.item_bytes.set(0);
             let line_ends = json.as_bytes().windows(2).filter(|it| ends_line(it[0], it[1]));
-            let line = self.progress.line.get() - line_ends.count() as u64;
+            let line = self.item_line - line_ends.count() as u64;
             if as_text(json.as_bytes()).is_none() {
-                self.undecoded_line = Some(line);
+                self.item_line = line;
                 return Err(Error::custom(NOT_TEXT));
             }
             let location = RecordLocation { line, item: Some(self.count) };
             self.spool.push(location, self.count, json.as_bytes()).map_err(Error::custom)?;
         }
-        Ok(())
     }
 }

@@ -11,7 +11,7 @@ import { href } from "./route.js";
 import { useSearch } from "./search.js";
 import { ChangeButton, useIsOperator } from "./session.js";
 import { table } from "./table.js";
-import { attempts, capital, gist, plural, timeOfDay, whole } from "./text.js";
+import { attemptCount, capital, gist, plural, timeOfDay, whole } from "./text.js";
 
 /** @import { Filter, Job } from "./model.js" */
 /** @import { Found } from "./search.js" */
@@ -39,7 +39,7 @@ function columns(filter) {
     { title: "Job", class: "name", cell: (job) => [jobLink(job.id), statusBadge(job), narrow("handler", job), uniqueKey(job)] },
     { title: "Queue", cell: (job) => narrow("queue", job) },
     { title: "Tenant", cell: (job) => narrow("tenant", job) },
-    { title: "Attempts", class: "number", cell: (job) => attempts(job) },
+    { title: "Attempts", class: "number", cell: attemptCount },
     { title: "When", class: "when", cell: when },
     {
       title: "Error and arguments",

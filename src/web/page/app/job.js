@@ -10,7 +10,7 @@ import { Card, facts, jobLink, loaded, statusBadge, uniqueKey } from "./parts.js
 import { Fragment, h, useEffect, useState } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
 import { href, jobHref, replace } from "./route.js";
-import { attempts, date, exactSpan, relative, whole } from "./text.js";
+import { attemptCount, date, exactSpan, relative, whole } from "./text.js";
 import { TraceCard } from "./trace.js";
 
 /** @import { Twice } from "./exact.js" */
@@ -90,7 +90,7 @@ function details(job) {
     Handler: others("handler"),
     Tenant: others("tenant"),
     Key: others("key"),
-    Attempts: attempts(job),
+    Attempts: attemptCount(job),
     Node: job.node && h("a", { href: href("nodes", { node: job.node }) }, job.node),
     Run: (job.run > 1 || job.version != null) && job.run,
     Version: job.version != null && h("a", { href: href("jobs", { handler: job.handler, version: job.version }) }, job.version),

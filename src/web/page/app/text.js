@@ -27,7 +27,7 @@ export const whole = known(WHOLE.format);
 /** The `max_attempts` of a job that is retried for a time. */
 const UNCOUNTED = 2 ** 32 - 2;
 /** @param {{ attempts: number, max_attempts: number }} job */
-export const attempts = (job) => whole(job.attempts) + (job.max_attempts === UNCOUNTED ? "" : ` of ${whole(job.max_attempts)}`);
+export const attemptCount = (job) => whole(job.attempts) + (job.max_attempts === UNCOUNTED ? "" : ` of ${whole(job.max_attempts)}`);
 export const estimate = known((value) => `≈${ROUGH.format(value)}`);
 export const decimal = known((value) => (value < 10 ? SMALL : WHOLE).format(value));
 export const percent = known((share) => `${SHARE.format(100 * share)} %`);

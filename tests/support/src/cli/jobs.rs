@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use meshwork_protocol::job::retries::UNCOUNTED;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -114,9 +115,9 @@ pub fn manage_jobs(db: &[&str]) {
             "waits_for": [{ "kind": "handler", "handler": handler }], "queue": "default",
         })
     };
-    let mut scheduled = job(OTHER, "scheduled", "report", "default", 5, None, 0);
+    let mut scheduled = job(OTHER, "scheduled", "report", "default", UNCOUNTED, None, 0);
     scheduled["options"] = json!({
-        "id": OTHER, "tenant": "default", "queue": "default", "max_attempts": 5, "at": "2100-01-01T00:00:00.000Z",
+        "id": OTHER, "tenant": "default", "queue": "default", "max_attempts": UNCOUNTED, "at": "2100-01-01T00:00:00.000Z",
     });
     let mut queued = job(ID, "queued", "resize", "acme", 2, Some("k"), -3);
     queued["options"] = json!({

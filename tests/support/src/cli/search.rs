@@ -17,7 +17,10 @@ pub fn search_and_run_now(db: &str) {
         Vec::from_iter((1..=4).filter(|n| lines.contains(&format!(r#""id":"{}""#, id(*n)))))
     };
     run("migrate");
-    run(&format!(r#"enqueue bad '"Ada"' --id {} --max-attempts 1 --queue mail"#, id(1)));
+    run(&format!(
+        r#"enqueue bad '"Ada"' --id {} --max-attempts 2 --backoff 1ms --backoff-max 1ms --queue mail"#,
+        id(1)
+    ));
     run(&format!(r#"enqueue bad '"Bob"' --id {} --max-attempts 1"#, id(2)));
     run(&format!("enqueue good --id {} --delay 1h", id(3)));
     run(&format!("enqueue good --id {} --after {}", id(4), id(3)));

@@ -104,7 +104,7 @@ impl<'a> JobRow<'a> {
         let (spec, terms) = (&*job.spec, &job.spec.terms);
         Self {
             claim: job.claim && terms.prerequisites().is_empty(),
-            start: job.start && terms.may_start_at_once() && !spec.is_timer(),
+            start: job.start && spec.may_start_at_once() && !spec.is_timer(),
             needs_lease,
             ..Self::of(spec, Some(&job.affinity).filter(|it| *it != by))
         }

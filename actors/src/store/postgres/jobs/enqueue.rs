@@ -7,6 +7,7 @@ use meshwork_protocol::id::{JobId, NodeId, QueueName};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, Prerequisite, Terms};
+use meshwork_protocol::store::jobs::identity::IdTaken;
 use meshwork_protocol::store::{Inserted, StoreError};
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
@@ -41,16 +42,32 @@ const LATEST_MS: i64 = 1 << 47;
 /// the job's id, or the id of the existing job that holds its unique key.
 ///
 /// # Errors
-/// Returns [`StoreError::Failed`] if the server rejects the statement, for example because a
-/// different job has the chosen id. The transaction can then
-/// only be rolled back.
+/// Fails if a different job has the chosen id, or if the server rejects the statement. The
+/// transaction can then only be rolled back.
 pub async fn insert(
     client: &impl GenericClient,
     schema: &str,
     affinity: &NodeId,
     spec: &JobSpec,
     is_id_chosen: bool,
-) -> Result<JobId, StoreError> {
+) -> Result<JobId, EnqueueError> {
+    call_enqueue(client, schema, affinity, spec, is_id_chosen).await.map_err(|error| {
+        let taken = error.as_db_error().filter(|it| it.constraint() == Some("chosen_id"));
+        match taken.and_then(|it| it.column()) {
+            Some(difference) => IdTaken::new(spec.id, difference).into(),
+            None => StoreError::Failed(explain(&error)).into(),
+        }
+    })
+}
+
+/// Like [`insert`], with the driver's error.
+pub(super) async fn call_enqueue(
+    client: &impl GenericClient,
+    schema: &str,
+    affinity: &NodeId,
+    spec: &JobSpec,
+    is_id_chosen: bool,
+) -> Result<JobId, tokio_postgres::Error> {
     let held = |ms: Option<i64>| ms.map(|ms| ms.min(LATEST_MS));
     let (retry, terms) = (spec.overrides.retry, &spec.terms);
     let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
@@ -92,8 +109,7 @@ pub async fn insert(
         is_id_chosen
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
-    let id = inserted.and_then(|row| row.try_get(0));
-    id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))
+    inserted?.try_get(0).map(job_id)
 }
 
 /// Returns the ids of the prerequisites whose `must_succeed` flag has the given value.

@@ -6,14 +6,16 @@ use meshwork_protocol::store::{
 };
 use tokio_postgres::Row;
 
-use super::enqueue::insert;
+use super::enqueue::call_enqueue;
 use crate::store::postgres::bounds::KEY_LOCK_WAIT;
+use crate::store::postgres::connect::explain;
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
+use meshwork_protocol::store::StoreError;
 
 /// Reads all schedules if any schedule has been edited since edition `$1`. Otherwise reads only the
 /// schedules whose keys are in `$2`. Always returns at least one row.
@@ -75,7 +77,8 @@ impl Task for SwapSchedule {
                     conn.run([query!(SET_LOCK_TIMEOUT, KEY_LOCK_WAIT.as_millis().to_string())])
                         .await?;
                 }
-                let stored = insert(&conn.raw.client, schema, affinity, spec, false).await?;
+                let stored = call_enqueue(&conn.raw.client, schema, affinity, spec, false).await;
+                let stored = stored.map_err(|error| StoreError::Failed(explain(&error)))?;
                 if stored != spec.id {
                     conn.commit(&[query!(UNDO)]).await?;
                     return Ok(Swapped::KeyHeld(stored));

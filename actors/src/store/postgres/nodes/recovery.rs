@@ -17,7 +17,7 @@ use crate::store::postgres::rows::{job_id, millis, uuid};
 /// Locks the jobs that a node holds, and returns them oldest first.
 const HELD: &str = "
     SELECT held.id, held.started, held.crashes, held.lapses, held.attempts >= j.max_attempts,
-        j.max_attempts = 1, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
+        j.at_most_once OR j.max_attempts = 1, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
         (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect, held.strikes
     FROM (
         SELECT * FROM meshwork.job_states s

@@ -226,7 +226,7 @@ const FAILED_WITH_KEY: &str = sql!("
     WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (" DEAD ", " CANCELLED ") AND s.has_steps");
 
 impl Operation for IsKeyUnwinding {
-    const PRECEDENCE: Precedence = Precedence::Write;
+    const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut failed = tx.connection.prepare_cached(FAILED_WITH_KEY)?;

@@ -75,7 +75,8 @@ const SHARING: &str =
     "SELECT u.seq FROM untold u CROSS JOIN job_states s ON s.seq = u.seq WHERE s.burst IS NOT NULL";
 const REPLACE_DEAD: &str = sql!("
     UPDATE job_states INDEXED BY meshwork_failed_leaders SET replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
-    WHERE debounce_key = ?1 AND burst IS NOT NULL AND state IN (" DEAD ", " CANCELLED ") AND replaced_by IS NULL AND seq < ?2");
+    WHERE debounce_key = ?1 AND burst IS NOT NULL AND state IN (" DEAD ", " CANCELLED ") AND replaced_by IS NULL AND seq < ?2
+        AND (state = " DEAD " OR NOT EXISTS (SELECT 1 FROM untold u WHERE u.seq = job_states.seq))");
 const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
 
 /// A burst, represented by its leader.
@@ -253,9 +254,9 @@ pub(crate) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
     }
     for &seq in seqs {
         let Some((key, was_replaced, state)) = key_of(tx, seq)? else { continue };
-        // Skip replaced jobs, except former leaders. A dead or cancelled leader can be replaced before it has passed
+        // Skip replaced jobs, except dead ones. A dead leader can be replaced before it has passed
         // its outcome to every job in its burst.
-        if was_replaced && !matches!(state, JobState::Dead | JobState::Cancelled) {
+        if was_replaced && state != JobState::Dead {
             continue;
         }
         if state.is_final() {

@@ -144,8 +144,7 @@ fn insert(
             && !tx.is_paused(spec.terms.queue.as_ref())
     };
     let owner = owner.filter(|_| job.claim).filter(is_free);
-    let is_started =
-        owner.is_some() && job.start && spec.terms.may_start_at_once() && !spec.is_timer();
+    let is_started = owner.is_some() && job.start && spec.may_start_at_once() && !spec.is_timer();
     let state = match owner {
         Some(_) if is_started => JobState::Running,
         Some(_) => JobState::Claimed,

@@ -181,7 +181,7 @@ impl Operation for Retire {
 }
 
 pub(crate) const CLAIMS_OF: &str = sql!("
-    SELECT j.id, s.token, s.state = " RUNNING ", s.attempts >= j.max_attempts
+    SELECT j.id, s.token, s.state = " RUNNING ", j.at_most_once OR s.attempts >= j.max_attempts
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
     WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 

@@ -15,7 +15,7 @@ use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 
 pub(crate) const HELD: &str = sql!("
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
-        s.attempts >= j.max_attempts, j.max_attempts = 1, s.cancelled, s.is_message, s.suspect, s.strikes
+        s.attempts >= j.max_attempts, j.at_most_once OR j.max_attempts = 1, s.cancelled, s.is_message, s.suspect, s.strikes
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
     WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 pub(crate) const REQUEUE: &str = "

@@ -129,8 +129,7 @@ impl Dispatcher {
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
             && !self.would_hoard(&spec);
-        let may_start =
-            may_claim && spec.terms.may_start_at_once() && self.may_start_early(Some(&spec));
+        let may_start = may_claim && spec.may_start_at_once() && self.may_start_early(Some(&spec));
         // An urgent job bypasses the deque, so it needs no space there.
         let is_urgent = may_start && self.is_quiet(&spec);
         let claim = is_urgent || may_claim && self.reserve_space(now, &spec);

@@ -7,11 +7,23 @@ use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::compensation::{CompensationRows, Descendant, UndoWait};
-use crate::store::flows::compensation::{DropCompensations, drop_for_family};
+use crate::store::flows::compensation::{DropCompensations, IsKeyUnwinding, drop_for_family};
 use crate::store::jobs::insert::{Insert, NewJob};
 use crate::store::model::Apply;
 use crate::store::model::JobTable;
 use crate::store::model::tables::mailbox::MailEntry;
+
+impl Apply<IsKeyUnwinding> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &IsKeyUnwinding) -> StoreResult<bool> {
+        let mut rows = self.unwindings.flows().filter_map(|id| self.rows.get(self.seqs.get(id)?));
+        Ok(rows.any(|row| {
+            let spec = &row.spec;
+            matches!(row.state, JobState::Dead | JobState::Cancelled)
+                && (&spec.handler, &spec.tenant) == (&m.handler, &m.tenant)
+                && spec.terms.unique.as_ref() == Some(&m.key)
+        }))
+    }
+}
 
 impl JobTable {
     pub(super) fn compensation_rows(&mut self, now: StoreTime) -> TableCompensation<'_> {

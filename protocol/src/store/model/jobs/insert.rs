@@ -104,8 +104,7 @@ impl JobTable {
             && is_free
             && (admission == InsertAdmission::Granted || !self.gates.rules.restricts(&job.spec))
             && !self.is_paused(job.spec.terms.queue.as_ref());
-        let start =
-            claim && job.start && job.spec.terms.may_start_at_once() && !job.spec.is_timer();
+        let start = claim && job.start && job.spec.may_start_at_once() && !job.spec.is_timer();
         self.starts += u64::from(start);
         let row = TableRow {
             spec: as_stored(&job.spec),

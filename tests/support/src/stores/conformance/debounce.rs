@@ -218,10 +218,10 @@ pub(super) async fn retried_debounced_job_does_not_override_newer_arguments(t: S
     assert_eq!(retry_jobs(&[1, 2]).await, [id(1), id(2)]);
     cancel(&t, [2]).await;
     edit(&t, &a, [3], None).await;
-    assert_eq!(retry_jobs(&[1, 2]).await, [id(1), id(2)]);
-    assert_eq!(claim_due(&t.store, &a, 9).await, []);
+    assert_eq!(retry_jobs(&[1, 2]).await, []);
     wait(&t, 10);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
+    assert_eq!(retry_jobs(&[2, 1]).await, [id(2), id(1)]);
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
 }
 

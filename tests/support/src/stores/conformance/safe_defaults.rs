@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState};
 use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::jobs::retention::requests::PruneListed;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 

@@ -7,6 +7,7 @@ use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::report::NodeReport;
+use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::runs::{Continue, Rewind};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
 use meshwork_protocol::store::jobs::retention::requests::ListEnded;
@@ -61,6 +62,12 @@ pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
         Step::Transfer(Transfer { from: b(), to: a(), claims: vec![held], fetch: vec![] }),
         Step::Start(Start { owner: a(), claims: vec![held] }),
         Step::Save(SaveStep::new(held, "x", StepValue::Result("0".into()))),
+        Step::Save(SaveStep {
+            jobs: vec![unclaimed(spec(9), "a")],
+            child_kind: ChildKind::Undo,
+            ..SaveStep::new(held, "y", StepValue::Result("0".into()))
+        }),
+        Step::DropCompensations(id(0)),
         Step::Append(held, 1),
         Step::Signal(signal(0, "a", 1)),
         end(Disposition::Dead("no".into())),

@@ -11,6 +11,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::routing::peers::Peers;
 use meshwork_protocol::routing::router::Router;
 use meshwork_protocol::store::actors::state::StateKey;
+use meshwork_protocol::store::flows::compensation::DropCompensations;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::ReadEvents;
@@ -110,6 +111,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),
+        Step::DropCompensations(job) => changes_flow!(job, DropCompensations { jobs: vec![job] }),
         Step::Signal(m) => match &m.start {
             Some(job) => changes_flow!(job.spec.id, m.clone()),
             None => gives_nothing!(m),

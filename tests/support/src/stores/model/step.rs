@@ -33,6 +33,7 @@ pub(super) enum Step {
     Signal(PostSignal),
     Continue(Continue),
     Rewind(Rewind),
+    DropCompensations(JobId),
     /// Appends this many entries to the job's output. If the number is 0, sends the previous append
     /// again.
     Append(Claim, u64),

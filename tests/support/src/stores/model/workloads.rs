@@ -287,6 +287,7 @@ pub(super) fn family_step() -> impl Strategy<Value = Step> {
         1 => (few(), run()).prop_map(|(n, run)| {
             Step::Continue(Continue { claim: claim(n, 1), run, arguments: run.to_string().into(), unseen: vec!["w0".into()] })
         }),
+        1 => few().prop_map(|n| Step::DropCompensations(id(n))),
         4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(Rewind { job: id(n), run, from: from.into() })),
         4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![FinishedAttempt { claim: claim(n, 1), disposition }]))),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),

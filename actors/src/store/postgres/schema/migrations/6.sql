@@ -7,8 +7,6 @@ ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer;
 CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
--- An at-most-once job has one attempt, whichever producer enqueued it.
-UPDATE meshwork.jobs SET max_attempts = 1 WHERE at_most_once AND max_attempts <> 1;
 
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
 ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;

@@ -143,7 +143,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.jobs, request jsonb)
 RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT NOT s.suspect AND NOT j.at_most_once AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
+    SELECT NOT s.suspect AND NOT j.at_most_once AND j.max_attempts <> 1 AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
         AND (request -> 'gathered' ? j.handler AND s.serial_key IS NULL) IS NOT TRUE
         AND ({NOT_TIMER(j.origin)} OR s.serial_key IS NOT NULL)
 $$;

@@ -108,6 +108,7 @@ DECLARE
     );
 BEGIN
     IF difference IS NOT NULL THEN
-        RAISE unique_violation USING MESSAGE = format('the id %s belongs to a job with %s; give each job an id of its own', job, difference);
+        RAISE unique_violation USING CONSTRAINT = 'chosen_id', COLUMN = difference,
+            MESSAGE = format('the id %s belongs to a job with %s; give each job an id of its own', job, difference);
     END IF;
 END $$;

@@ -176,7 +176,7 @@ BEGIN
             due_by = {MONOTONIC_CLOCK}, due_ms = greatest(meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), 0),
             (started, attempts) = (
                 SELECT CASE WHEN starts THEN first_stamp + f.nth END, s.attempts + starts::integer
-                FROM (SELECT NOT (s.suspect OR j.at_most_once) AND num_nonnulls(j.expires_at_ms, j.expires_after_ms) = 0) it(starts)
+                FROM (SELECT NOT (s.suspect OR j.at_most_once OR j.max_attempts = 1) AND num_nonnulls(j.expires_at_ms, j.expires_after_ms) = 0) it(starts)
             )
         FROM free f JOIN meshwork.jobs j ON j.id = ANY (ARRAY[f.id]) WHERE s.id = ANY (ARRAY[f.id])
         RETURNING f.nth, meshwork.whole(s, j, me.steady_ms) AS job
