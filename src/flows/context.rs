@@ -15,7 +15,7 @@ use super::engine::requests::{Request, Role, erase, halt, restore, submit};
 use super::engine::runs::{continue_with, next_arguments, set_deadline, until};
 use super::step::Step;
 use super::step_context::StepContext;
-use crate::flows::engine::state::now_ms;
+use crate::flows::engine::state::{flow, now_ms};
 use crate::handlers::context::{DataType, FromAttempt, JobContext};
 use crate::handlers::error::JobError;
 use crate::handlers::store::StepStore;
@@ -28,9 +28,9 @@ use crate::handlers::store::StepStore;
 /// 1. **A step retries itself.** Attempts, backoff and timeout belong to the [`Step`], and default to
 ///    the job's options. A flow that keeps finishing steps never times out.
 /// 2. **The handler sees only final results, and they never change.** That includes failures, and the
-///    order of results. Any error that the handler returns ends the flow. An operator's
-///    [retry](crate::MeshHandle::retry) reopens a failed step if no step began after its failure. Otherwise
-///    it takes a [rewind](crate::MeshHandle::rewind).
+///    order of results. A permanent error, such as that of a step, ends the flow. Any other error is
+///    retried, and then halts it. An operator's [retry](crate::MeshHandle::retry) reopens a failed step if
+///    no step began after its failure. Otherwise it takes [`retry_step`](crate::MeshHandle::retry_step).
 /// 3. **The handler cannot cut a try short.** If `try_join!` or `select!` drops a step because
 ///    another result has arrived, the step finishes its current try and is stored before the flow goes
 ///    on. A dropped wait loses no signal. Any other drop, as by `tokio::time::timeout`, is a mistake.
@@ -183,6 +183,58 @@ impl FlowContext {
     #[doc(alias = "patched")]
     pub fn version(&self) -> u32 {
         self.0.version()
+    }
+
+    /// Returns the name to use for a step that was renamed: `old` in a run that has a record of that
+    /// step, and `new` otherwise.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn example(cx: FlowContext) -> Result<(), JobError> {
+    /// cx.step(cx.renamed("charge", "charge card"), async |_| Ok(())).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renamed<'a>(&self, old: &'a str, new: &'a str) -> &'a str {
+        if flow(&self.0).journal.knows(old) { old } else { new }
+    }
+
+    /// Declares that the handler no longer has a step. Without this, a run that has stored the step
+    /// halts before it begins a new one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn example(cx: FlowContext) -> Result<(), JobError> {
+    /// cx.drop_step("send fax");
+    /// cx.step("send mail", async |_| Ok(())).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn drop_step(&self, name: impl AsRef<str>) {
+        flow(&self.0).journal.drop_step(name.as_ref());
+    }
+
+    /// Returns `true` once this run has used half of its steps, of its room for results, or of its
+    /// children. A loop should then [continue](Self::continue_with) as a new run. Every replay gets the
+    /// same answer at the same point.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Poll(u64);
+    /// # impl Job for Poll { const NAME: &'static str = "poll"; type Output = (); }
+    /// async fn poll(Poll(mut page): Poll, cx: FlowContext) -> Result<(), JobError> {
+    ///     while !cx.should_continue() {
+    ///         page = cx.step(format!("page {page}"), async move |_| Ok(page + 1)).await?;
+    ///     }
+    ///     cx.continue_with(&Poll(page)).await
+    /// }
+    /// ```
+    pub fn should_continue(&self) -> bool {
+        flow(&self.0).journal.should_continue()
     }
 
     /// Returns the [idempotency key](StepContext::idempotency_key) of the step `name`, to pass it to

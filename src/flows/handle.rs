@@ -1,9 +1,11 @@
 //! The methods of [`MeshHandle`] that signal and rewind flows, and read their steps.
 
+use meshwork_actors::admin::Rerun;
 use meshwork_actors::admin::RewindError;
 use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
+use meshwork_protocol::flow::notes::Amendment;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{StepRecord, StoreError};
 
@@ -111,6 +113,43 @@ impl MeshHandle {
     #[doc(alias = "reset")]
     pub async fn rewind(&self, job: impl Into<JobId>, step: &str) -> Result<(), RewindError> {
         self.backend.admin()?.rewind(job.into(), step).await
+    }
+
+    /// Retries a dead or halted flow, and runs its failed `step` again. Unlike a
+    /// [rewind](Self::rewind), this keeps the results of all other steps.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RewindError`] if the flow is unknown or cannot be [retried](Self::retry), or if that
+    /// step has not failed.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn example(mesh: meshwork::Mesh, payroll: meshwork::JobId) -> Result<(), meshwork::flows::RewindError> {
+    /// mesh.retry_step(payroll, "pay supplier 2").await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn retry_step(&self, job: impl Into<JobId>, step: &str) -> Result<(), RewindError> {
+        self.backend.admin()?.rerun(job.into(), Rerun::Amended(Amendment::Reopen(step))).await
+    }
+
+    /// Retries a dead or halted flow whose code has changed. If the flow has halted because its
+    /// handler did not ask for stored steps, it goes on without them.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RewindError`] if the flow is unknown or cannot be [retried](Self::retry).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn example(mesh: meshwork::Mesh, order: meshwork::JobId) -> Result<(), meshwork::flows::RewindError> {
+    /// mesh.retry_accepting_changes(order).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn retry_accepting_changes(&self, job: impl Into<JobId>) -> Result<(), RewindError> {
+        self.backend.admin()?.rerun(job.into(), Rerun::Amended(Amendment::AcceptChanges)).await
     }
 
     /// Returns the [steps](crate::flows::FlowContext::step) that a job has stored, oldest first.

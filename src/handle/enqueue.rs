@@ -125,6 +125,7 @@ impl MeshHandle {
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
         may_send()?;
         let batch = self.parent().iter().fold(batch, |batch, parent| batch.descend_from(parent));
+        self.check(batch.requests())?;
         self.backend.enqueue(batch).await
     }
 
@@ -256,6 +257,7 @@ impl MeshHandle {
     pub async fn call<J: Job>(&self, job: impl IntoEnqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
         let job = self.adopt(job);
+        self.check(job.request())?;
         let is_shared = job.is_shared();
         let recorded = self.backend.call(job.into_untyped()?, J::NAME, is_shared).await?;
         Ok(Outcome::try_from(recorded)?.into_result()?)

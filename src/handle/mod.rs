@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use meshwork_actors::live::handle::Live;
 use meshwork_actors::request::enqueue::{Enqueue, Job};
+use meshwork_actors::request::enqueue::{EnqueueError, UntypedEnqueue};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::runtime::work::current_job;
 use meshwork_protocol::job::JobSpec;
@@ -53,16 +54,28 @@ pub struct MeshHandle {
     /// The job whose handler got this handle from its context. It stands in for the current job in
     /// the tasks and threads that the handler spawns.
     pub(crate) job: Option<Arc<JobSpec>>,
+    /// Set if that job is a flow.
+    pub(crate) check: Option<Arc<RequestCheck>>,
 }
+
+/// Decides whether a handle may enqueue a job.
+pub(crate) type RequestCheck = dyn Fn(&UntypedEnqueue) -> Result<(), EnqueueError> + Send + Sync;
 
 impl MeshHandle {
     pub(crate) fn new(backend: Arc<dyn Backend>) -> Self {
-        Self { backend, job: None }
+        Self { backend, job: None, check: None }
     }
 
     /// Returns the job whose tenant and priority the work sent through this handle inherits.
     pub(crate) fn parent(&self) -> Option<Arc<JobSpec>> {
         current_job().map(|it| it.spec.clone()).or_else(|| self.job.clone())
+    }
+
+    pub(crate) fn check<'a>(
+        &self,
+        jobs: impl IntoIterator<Item = &'a UntypedEnqueue>,
+    ) -> Result<(), EnqueueError> {
+        self.check.as_deref().map_or(Ok(()), |check| jobs.into_iter().try_for_each(check))
     }
 
     /// Makes `job` inherit from the [parent](Self::parent), if there is one.

@@ -7,6 +7,7 @@ use meshwork_actors::request::json::{read_jobs, write_spec};
 use meshwork_protocol::store::NewJob;
 
 use crate::handlers::context::JobContext;
+use crate::handlers::step_scope::refusal;
 
 impl JobContext {
     /// Atomically enqueues a batch of follow-up jobs, with the guarantees of
@@ -47,6 +48,7 @@ impl JobContext {
         let batch = batch.descend_from(&self.0.job.spec);
         let enqueuer = self.enqueuer()?;
         self.check_successors(batch.requests())?;
+        self.check_names(batch.requests())?;
         #[cfg(feature = "postgres-no-provider")]
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_batch_in(&transaction, batch).await;
@@ -104,6 +106,18 @@ impl JobContext {
         job: impl IntoEnqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue(self.child(name, job)).await
+    }
+
+    /// Halts a flow if one of `jobs` has a random id, because the step that sends it may run again.
+    pub(crate) fn check_names<'a>(
+        &self,
+        jobs: impl IntoIterator<Item = &'a UntypedEnqueue>,
+    ) -> Result<(), EnqueueError> {
+        let unnamed = jobs.into_iter().find(|it| self.is_flow() && it.has_random_id());
+        let Some(job) = unnamed else { return Ok(()) };
+        let error = EnqueueError::UnnamedInStep(job.handler.clone());
+        refusal(self, &error);
+        Err(error)
     }
 
     /// Rejects a follow-up job that has the flow's own unique key, because it would be dropped as a

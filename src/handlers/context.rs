@@ -292,6 +292,7 @@ impl JobContext {
         let job = job.descend_from(&self.0.job.spec);
         let enqueuer = self.enqueuer()?;
         self.check_successors(job.request())?;
+        self.check_names(job.request())?;
         #[cfg(feature = "postgres-no-provider")]
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_in(&*transaction, job).await;

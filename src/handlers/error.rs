@@ -9,6 +9,8 @@ use meshwork_protocol::job::encoding::phrases::HANDLER_TIMED_OUT_AFTER;
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::micros;
 
+use crate::jobs::outcome::JobFailed;
+
 /// The maximum number of an error's sources that its message includes.
 const CAUSES_MAX: usize = 16;
 
@@ -53,12 +55,20 @@ enum Again {
     Snooze(Duration),
     /// Like a snooze, but the error is recorded.
     NotStarted(Duration),
+    /// Like `Backoff`, for the final outcome of another job. A flow would only replay that outcome, so
+    /// there the error is permanent.
+    UnlessFlow,
     Never,
 }
 
 impl JobError {
     fn new(error: String, again: Again) -> Self {
         Self { error, again }
+    }
+
+    /// Returns this error as it applies to a flow whose handler has returned it.
+    pub(crate) fn of_flow(self) -> Self {
+        if self.again == Again::UnlessFlow { Self::permanent(self) } else { self }
     }
 
     /// Creates an error that retries the job after its backoff, unless its retries have ended.
@@ -131,7 +141,7 @@ impl JobError {
     /// Returns `true` if this error uses up an attempt and requests a retry, that is, if it is neither
     /// permanent nor a snooze.
     pub fn is_retry(&self) -> bool {
-        matches!(self.again, Again::Backoff | Again::After(_) | Again::At(_))
+        matches!(self.again, Again::Backoff | Again::UnlessFlow | Again::After(_) | Again::At(_))
     }
 
     /// Returns `true` if this error was created by [`permanent`](Self::permanent).
@@ -151,14 +161,16 @@ impl JobError {
         match self.again {
             Again::After(delay) | Again::Snooze(delay) | Again::NotStarted(delay) => Some(delay),
             Again::At(time) => Some(time.duration_since(SystemTime::now()).unwrap_or_default()),
-            Again::Backoff | Again::Never => None,
+            Again::Backoff | Again::UnlessFlow | Again::Never => None,
         }
     }
 
     /// Returns the form in which a flow stores the error.
     pub(crate) fn failure(&self) -> StepFailure {
         let kind = match self.again {
-            Again::Backoff | Again::After(_) | Again::At(_) => FailureKind::Retry,
+            Again::Backoff | Again::UnlessFlow | Again::After(_) | Again::At(_) => {
+                FailureKind::Retry
+            }
             Again::Snooze(_) => FailureKind::Snoozed,
             Again::NotStarted(_) => FailureKind::NotStarted,
             Again::Never => FailureKind::Permanent,
@@ -251,16 +263,17 @@ impl From<JobError> for anyhow::Error {
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
     fn from(error: E) -> Self {
         let error = error.into();
-        let mut text = error.to_string();
+        let (mut text, mut is_outcome) = (error.to_string(), error.is::<JobFailed>());
         for cause in std::iter::successors(error.source(), |it| (*it).source()).take(CAUSES_MAX) {
             if let Some(Original(original)) = cause.downcast_ref::<Original>() {
                 return Self { error: text, ..*original };
             }
+            is_outcome |= cause.is::<JobFailed>();
             // Some errors already include their cause in their own message.
             if !text.contains(&cause.to_string()) {
                 text = format!("{text}: {cause}");
             }
         }
-        Self::new(text, Again::Backoff)
+        Self::new(text, if is_outcome { Again::UnlessFlow } else { Again::Backoff })
     }
 }

@@ -30,7 +30,7 @@ impl JobContext {
     ///
     /// # Errors
     /// Returns a permanent error if the item does not serialize or exceeds 256 KiB, or if the
-    /// output exceeds 16 MiB. A call from a batch handler or a durable actor also returns a
+    /// output exceeds 16 MiB. Either limit halts a flow. A call from a batch handler or a durable actor also returns a
     /// permanent error. Returns a retryable error once the attempt has lost its job.
     ///
     /// # Cancel safety
@@ -138,7 +138,7 @@ impl Emitter {
             appender.open(&attempt.job, OutputWriter::new(self.cx.run(), attempt.job.attempt))
         });
         let is_ahead = output.change(|it| it.emit(self.step.clone(), json).map(|()| it.is_ahead()));
-        let waits = is_ahead.map_err(JobError::permanent)? || self.commits_itself;
+        let waits = is_ahead.map_err(|error| refusal(&self.cx, error))? || self.commits_itself;
         Ok(if waits { output.request_flush() } else { None })
     }
 

@@ -1,9 +1,11 @@
 //! The task that drives a node's [`Scheduler`]. All scheduling rules are in that state machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use arc_swap::ArcSwap;
+use meshwork_actors::admin::Admin;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::store::messages::StoreHandle;
@@ -23,6 +25,9 @@ use super::program::{NodeProgram, shown, warn_unusable};
 
 /// The capacity of the request queue. Further callers wait for space.
 const REQUESTS_MAX: usize = 64;
+
+/// How often the scheduler checks whether a restored store has been resumed.
+const RESTORED_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts of its node that the scheduler uses.
 pub(crate) struct SchedulerContext {
@@ -80,6 +85,17 @@ impl SchedulerHandle {
     }
 }
 
+fn reload(
+    scheduler: &mut Scheduler<NodeProgram>,
+    now: time::Instant,
+    settings: Option<Vec<ScheduleDeclaration>>,
+) {
+    if let Some(settings) = settings {
+        scheduler
+            .handle(now, Input::Reload(settings.into_iter().map(|it| it.definition).collect()));
+    }
+}
+
 async fn run(
     mut scheduler: Scheduler<NodeProgram>,
     SchedulerContext { store, members, ring, is_manual, .. }: &SchedulerContext,
@@ -88,10 +104,20 @@ async fn run(
     let started = Instant::now();
     let now = || time::Instant::ZERO + started.elapsed();
     let mut waiting: Vec<SweepRequest> = Vec::new();
+    // A restored store may have lost the record of a tick that has run, so no schedule ticks
+    // until it is resumed.
+    while !Admin::new(store, None).restored_queues().await.is_ok_and(|it| it.is_empty()) {
+        tokio::select! {
+            () = sleep(RESTORED_CHECK_EVERY) => {}
+            Some(SweepRequest { settings, swept }) = requests.recv() => {
+                reload(&mut scheduler, now(), settings);
+                let _ = swept.send(());
+            }
+        }
+    }
     loop {
-        for settings in waiting.iter_mut().filter_map(|request| request.settings.take()) {
-            let definitions = settings.into_iter().map(|it| it.definition).collect();
-            scheduler.handle(now(), Input::Reload(definitions));
+        for request in &mut waiting {
+            reload(&mut scheduler, now(), request.settings.take());
         }
         let present = members.load().present().map(|member| member.id.clone()).collect_ordered();
         scheduler.handle(now(), Input::Members(present, ring.load_full()));

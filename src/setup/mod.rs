@@ -16,7 +16,6 @@
 
 pub(crate) mod config;
 pub(crate) mod finding;
-pub(crate) mod overlay;
 pub(crate) mod placement;
 
 pub use self::config::ConfigError;

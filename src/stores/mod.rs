@@ -16,6 +16,7 @@
 //! ```
 
 mod migrate;
+pub(crate) mod overlay;
 mod retention;
 pub(crate) mod store;
 mod text;

@@ -16,7 +16,7 @@ use meshwork_protocol::store::CrashRule;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_protocol::store::StoreError;
 
-use crate::setup::overlay::overlay;
+use crate::stores::overlay::overlay;
 
 /// The database in which a node keeps jobs and leases. All nodes of a mesh must use the same store.
 ///

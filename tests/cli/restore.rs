@@ -47,3 +47,16 @@ fn older_backup_is_migrated_and_paused_unless_it_is_for_a_rollback() {
     dir.run(0, "meshwork restore old.db --for-rollback");
     assert_eq!(dir.run(0, "sqlite3 meshwork.db .dump"), dir.run(0, "sqlite3 old.db .dump"));
 }
+
+#[test]
+fn no_schedule_ticks_until_a_restored_store_is_resumed() {
+    let dir = ShellDir::new();
+    dir.run(0, "meshwork migrate && meshwork schedules add billing '* * * * * *' bill --queue new");
+    dir.assert_prints(0, "meshwork pause --restored", "meshwork resume --restored");
+    let _node = dir.node("--db meshwork.db --run 'bill=touch billed' --run 'other=touch other'");
+    dir.run(0, "sleep 2 && meshwork enqueue other --queue fresh");
+    dir.until("test -e other");
+    dir.run(1, "test -e billed");
+    dir.run(0, "meshwork resume --restored");
+    dir.until("test -e billed");
+}

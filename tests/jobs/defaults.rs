@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork::actors::ActorStall;
-use meshwork::live::{Delivery, Topic};
+use meshwork::live::Topic;
 use meshwork::prelude::*;
 use meshwork::setup::ConfigError;
 use meshwork::testing::TestMesh;
-use meshwork::{CallError, MeshBuilder};
+use meshwork::{CallError, Delivery, MeshBuilder};
 use meshwork_test_support::defaults::chosen_ids_are_checked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};

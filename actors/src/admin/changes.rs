@@ -3,12 +3,14 @@
 //!
 //! A bulk action keeps no state except its cursor, so successive calls can go to different nodes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::job::encoding::StandingFailure;
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
@@ -18,8 +20,8 @@ use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
     BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
-    JobQuery, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor,
-    StoreError, StoreResult,
+    JobQuery, JobRow, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow,
+    SearchCursor, StoreError, StoreResult,
 };
 use meshwork_protocol::wire::hint::Hint;
 
@@ -51,7 +53,10 @@ impl Admin<'_> {
     /// Applies `action` to `jobs` in one batch, and returns the jobs that changed.
     pub async fn apply(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let changed = match (action, self.node) {
-            (BulkAction::Retry, _) => self.requeue(jobs).await?,
+            (BulkAction::Retry, _) => {
+                let futile = self.futile_retries(&jobs).await?;
+                self.requeue(jobs.into_iter().filter(|job| !futile.contains(job)).collect()).await?
+            }
             (BulkAction::RunNow, _) => self.run_now(jobs).await?,
             (BulkAction::Cancel, Some(node)) => {
                 node.cancel.send(CancelJobs(jobs)).await.unwrap_or(Err(StoreError::Stopped))?
@@ -97,8 +102,15 @@ impl Admin<'_> {
         }
     }
 
+    /// Returns those of `jobs` that are dead flows which would only replay a step's failure.
+    async fn futile_retries(self, jobs: &[JobId]) -> StoreResult<HashSet<JobId>> {
+        let rows = self.lookup(jobs.to_vec()).await?.into_iter();
+        let is_futile = |row: &JobRow| matches!(&row.recorded, Some(Recorded::Dead { error, .. }) if StandingFailure::matches(row.id, error));
+        Ok(rows.filter(is_futile).map(|row| row.id).collect())
+    }
+
     /// Requeues dead and cancelled jobs, and resumes halted flows.
-    async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+    pub(super) async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let mut changed = self
             .store
             .call(RetryJobs { jobs: jobs.clone() })
@@ -217,7 +229,9 @@ impl Admin<'_> {
     ) -> StoreResult<HashMap<JobId, Skipped>> {
         let (found, mut refusals) = (self.resolve(jobs).await?, HashMap::new());
         if action == BulkAction::Retry {
-            let jobs = found.iter().map(|(_, job)| job.id).collect();
+            let jobs: Vec<_> = found.iter().map(|(_, job)| job.id).collect();
+            let futile = self.futile_retries(&jobs).await?.into_iter();
+            refusals.extend(futile.map(|job| (job, RetryRefusal::StandingFailure)));
             refusals.extend(self.store.call(CheckRetry { jobs }).await?);
         }
         let mut skipped = HashMap::new();

@@ -25,7 +25,7 @@ pub use self::controls::{LimitError, QueueError};
 pub use self::prune::{PruneOptions, Pruned};
 pub use self::reads::{Inspection, Listed};
 pub use self::retries::{Retried, RetrySelection};
-pub use self::rewinds::RewindError;
+pub use self::rewinds::{Rerun, RewindError};
 pub use self::search::Pages;
 pub use self::traces::TracedJob;
 use crate::jobs::messages::CancelJobs;

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::store::flows::compensation::DropCompensations;
-use meshwork_protocol::store::{JobQuery, JobStatus, StoreError, StoreResult, restore};
+use meshwork_protocol::store::{
+    JobQuery, JobStatus, ReadSchedules, StoreError, StoreResult, restore,
+};
 
 use super::Admin;
 
@@ -14,18 +16,16 @@ impl Admin<'_> {
         restore::decode(&self.actor_row(restore::key()).await?.state)
     }
 
-    /// Pauses a store that has just been restored, if it has unfinished work. Returns whether it has.
-    /// PostgreSQL does this by itself.
+    /// Pauses a store that has just been restored, if it has unfinished jobs or schedules. Returns whether
+    /// it has. A PostgreSQL dump does this by itself.
     pub async fn pause_restored(self) -> StoreResult<bool> {
         let mut unfinished = JobQuery::default();
         unfinished.statuses = JobStatus::ALL.into_iter().filter(|it| !it.is_final()).collect();
         let mut pages = self.pages(unfinished);
-        loop {
-            match pages.next(1).await? {
-                None => return Ok(false),
-                Some(jobs) if jobs.is_empty() => {}
-                Some(_) => break,
-            }
+        let mut has_work = !self.store.call(ReadSchedules::default()).await?.rows.is_empty();
+        while !has_work {
+            let Some(jobs) = pages.next(1).await? else { return Ok(false) };
+            has_work = !jobs.is_empty();
         }
         let known = self.queues().await?.into_iter().map(|it| it.queue);
         let mut paused = Vec::new();

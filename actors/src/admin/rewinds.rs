@@ -2,16 +2,17 @@
 
 use std::collections::HashSet;
 
-use meshwork_protocol::flow::notes::rewind_point;
+use meshwork_protocol::flow::notes::{Amendment, rewind_point};
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::limits::rules::excerpt;
-use meshwork_protocol::store::{Describe, FoundJob, StoreError, StoreResult};
+use meshwork_protocol::store::{CheckRetry, Describe, FoundJob, StoreError, StoreResult};
 
 use super::Admin;
 
-/// The reason why a flow was not rewound. Nothing has changed, unless the store failed.
+/// The reason why a flow was not rewound, or not retried with a change to its journal. Nothing has changed, unless the store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RewindError {
@@ -44,15 +45,65 @@ pub enum RewindError {
         /// The human-readable reason and remedy.
         reason: String,
     },
+    /// The flow's step cannot be reopened, or its changes cannot be accepted.
+    #[error("job {job} cannot be retried: {reason}")]
+    NotRetried {
+        /// The flow.
+        job: JobId,
+        /// The human-readable reason and remedy.
+        reason: String,
+    },
     /// The store failed, and may have rewound the flow. Check the flow's run before you try again.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
+/// The way in which an operator runs a flow again.
+#[derive(Clone, Copy, Debug)]
+pub enum Rerun<'a> {
+    /// Discard this step and all later ones.
+    From(&'a str),
+    /// Amend the journal of a flow that has died or halted, and retry it.
+    Amended(Amendment<'a>),
+}
+
 impl Admin<'_> {
     /// Discards `step` and all later steps of a flow, and makes the flow due.
     pub async fn rewind(self, job: JobId, step: &str) -> Result<(), RewindError> {
-        self.rewind_found(self.find_flow(job).await?.id, step).await
+        self.rerun(job, Rerun::From(step)).await
+    }
+
+    /// Changes the journal of a flow, and makes the flow due.
+    pub async fn rerun(self, job: JobId, how: Rerun<'_>) -> Result<(), RewindError> {
+        self.rerun_found(&self.find_flow(job).await?, how).await
+    }
+
+    async fn rerun_found(self, job: &FoundJob, how: Rerun<'_>) -> Result<(), RewindError> {
+        match how {
+            Rerun::From(step) => self.rewind_found(job.id, step).await,
+            Rerun::Amended(amendment) => self.amend(job, amendment).await,
+        }
+    }
+
+    async fn amend(self, found: &FoundJob, amendment: Amendment<'_>) -> Result<(), RewindError> {
+        let job = found.id;
+        let refuse = |reason: String| Err(RewindError::NotRetried { job, reason });
+        if !found.halted && !matches!(found.state, JobState::Dead | JobState::Cancelled) {
+            return refuse(format!("it is {}, not dead, cancelled or halted", found.status));
+        }
+        if let Some((_, refusal)) = self.store.call(CheckRetry { jobs: vec![job] }).await?.pop() {
+            return refuse(refusal.to_string());
+        }
+        let Some(notes) = amendment.request(job, &self.flow(job).await?) else {
+            return refuse(format!(
+                "it has no failed step of that name; see `meshwork jobs {job}`, or rewind it with --from"
+            ));
+        };
+        if !self.store.call(notes).await? || self.requeue(vec![job]).await?.is_empty() {
+            return refuse("it has no steps, or has just changed; check it, and try again".into());
+        }
+        self.wake();
+        Ok(())
     }
 
     /// Looks up a flow. An id that was deduplicated in the inbox resolves to the job that holds its
@@ -87,7 +138,7 @@ impl Admin<'_> {
     pub async fn rewind_all(
         self,
         mut jobs: Vec<JobId>,
-        step: &str,
+        how: Rerun<'_>,
         were_listed: bool,
         mut each: impl FnMut(Result<JobId, RewindError>),
     ) -> StoreResult<()> {
@@ -101,7 +152,7 @@ impl Admin<'_> {
                     let reason = "it has been resumed meanwhile; rewind it by its id".into();
                     Err(RewindError::Refused { job, reason })
                 }
-                Ok(found) => self.rewind_found(found.id, step).await,
+                Ok(found) => self.rerun_found(&found, how).await,
                 Err(error) => Err(error),
             };
             match result {

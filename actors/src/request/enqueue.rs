@@ -22,7 +22,7 @@ use meshwork_protocol::store::limits::rules::{excerpt, is_limit_key};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::inheritance::{GivenId, GivenValues};
+use super::given::{GivenId, GivenValues};
 pub use crate::request::enqueue_error::EnqueueError;
 use crate::runtime::traces;
 use crate::runtime::work::current_job;

@@ -55,6 +55,12 @@ pub enum EnqueueError {
          key; use FlowContext::continue_with to begin a new run under that key"
     )]
     OwnUniqueKey,
+    /// A step of a flow has enqueued or called a job without a stable id. The flow halts.
+    #[error(
+        "each try of a step would enqueue the job `{0}` again; use FlowContext::call or start_child, or \
+         give the job a name with step.job().child(name, job)"
+    )]
+    UnnamedInStep(HandlerName),
     /// The id that the caller chose belongs to a job with another tenant, handler or arguments.
     #[error(transparent)]
     IdTaken(#[from] IdTaken),

@@ -1,34 +1,24 @@
 //! Tells the values that a user has named in a request from those that it was given, and passes a
 //! job's values on to the jobs that its handler enqueues.
 
-use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::job::metadata::Metadata;
 
 use super::enqueue::{EnqueueError, UntypedEnqueue};
-
-/// The values that meshwork has given to a request. A method that sets a field clears its entry, and an
-/// assignment to the field makes it differ from the entry. Either way the user has named the value.
-#[derive(Clone, Debug)]
-pub(super) struct GivenValues {
-    pub(super) id: GivenId,
-    pub(super) tenant: Option<Tenant>,
-    pub(super) priority: Option<i16>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GivenId {
-    None,
-    Generated(JobId),
-    /// Derived from a name, such as that of a child.
-    Derived(JobId),
-}
+use super::given::GivenId;
 
 impl UntypedEnqueue {
     /// Returns the tenant, if the user has named it.
     #[doc(hidden)]
     pub fn named_tenant(&self) -> Option<&Tenant> {
         Some(&self.tenant).filter(|it| self.given.tenant.as_ref() != Some(it))
+    }
+
+    /// Returns `true` if the id is random, so that building the request again gives another job.
+    #[doc(hidden)]
+    pub fn has_random_id(&self) -> bool {
+        self.given.id == GivenId::Generated(self.id)
     }
 
     /// Returns `true` if the user has chosen the id.

@@ -16,7 +16,7 @@ use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};
-use super::inheritance::GivenValues;
+use super::given::GivenValues;
 
 /// The reason why a text is not a valid job.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

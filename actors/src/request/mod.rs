@@ -8,6 +8,7 @@ pub(crate) mod checks;
 pub mod chosen_ids;
 pub mod enqueue;
 mod enqueue_error;
+mod given;
 mod inheritance;
 pub mod into_enqueue;
 pub mod json;

@@ -20,7 +20,7 @@ use meshwork_protocol::store::flows::compensation::{DropCompensations, IsKeyUnwi
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
-use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, Rewind};
+use meshwork_protocol::store::flows::runs::{AddNotes, Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
 use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, ReadVersions};
@@ -311,6 +311,7 @@ store_handle! {
     read_events: ReadEvents,
     continue_flow: Continue,
     rewind: Rewind,
+    add_notes: AddNotes,
     read_chunk: ReadSerialChunk,
     commit_chunk: CommitSerialChunk,
     open_turns: OpenTurns,

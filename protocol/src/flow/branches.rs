@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
-use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
+use super::event_times::{Awaited, EventTimes, EventTimesQuery};
 use crate::job::encoding::Suspension;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -59,9 +59,11 @@ pub enum OutsideAwaits {
 pub(super) enum BranchState {
     /// The step has this rank in the replay order, and waits for all steps with a lower rank.
     Queued(u64),
-    /// The event that ends the sleep or wait might have happened while the flow was not running.
-    /// The step waits until all earlier such *missed events* have been delivered.
+    /// The event that ends the sleep or wait might have happened. The step waits until all earlier
+    /// events have been delivered.
     Expecting,
+    /// The step is new, and waits until the handler has requested all stored steps.
+    Held,
     Working,
     Waiting,
     /// The step will not proceed in this attempt.
@@ -73,13 +75,14 @@ pub(super) struct Branch {
     pub(super) state: BranchState,
     /// Whether the step's work has made a mistake. Its result must then not be stored.
     is_spoiled: bool,
-    /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
+    /// The wall-clock time of the event that has ended the sleep or wait, in milliseconds.
     pub(super) event_ms: Option<u64>,
-    pub(super) expected: Expected,
+    /// Set for a sleep or a wait.
+    pub(super) awaited: Option<Awaited>,
     /// The error of the step's latest try, if the try failed during this attempt.
     pub(super) failed_try: Option<String>,
     /// The order in which the handler reached the step.
-    nth: u64,
+    pub(super) nth: u64,
     /// The mailbox sources (signals or children) that a wait awaits. Empty for a sleep.
     sources: Vec<MailSource>,
     /// Whether one of the sources may have become ready since the last poll was sent.
@@ -90,7 +93,7 @@ pub(super) struct Branch {
     /// Whether the flow cannot be suspended during this pause.
     stays_in_memory: bool,
     /// When the step was last reached, parked or woken.
-    since: Instant,
+    pub(super) since: Instant,
     length: Duration,
 }
 
@@ -150,7 +153,11 @@ pub struct Branches {
     /// Whether this attempt has finished a new step, as opposed to only replaying steps.
     pub(super) has_advanced: bool,
     reopened_wait: Option<Arc<str>>,
-    pub(super) missed: MissedEvents,
+    /// The sleeps and waits that the handler has requested, and has not left.
+    pub(super) rivals: IndexSet<Arc<str>>,
+    pub(super) times: EventTimes,
+    /// Whether the `Held` steps may begin.
+    pub(super) is_accounted: bool,
 }
 
 impl Branches {
@@ -161,7 +168,9 @@ impl Branches {
             moves: 0,
             has_advanced: false,
             reopened_wait: None,
-            missed: MissedEvents::default(),
+            rivals: IndexSet::new(),
+            times: EventTimes::default(),
+            is_accounted: true,
         }
     }
 
@@ -171,7 +180,7 @@ impl Branches {
             state,
             is_spoiled: false,
             event_ms: None,
-            expected: Expected::default(),
+            awaited: None,
             failed_try: None,
             nth: self.moves,
             sources,
@@ -187,6 +196,7 @@ impl Branches {
 
     pub(super) fn remove(&mut self, now: Instant, name: &str) {
         self.all.remove(name);
+        self.rivals.swap_remove(name);
         (self.moved_at, self.moves) = (now, self.moves + 1);
     }
 
@@ -265,6 +275,10 @@ impl Branches {
     ) {
         if let Some(branch) = self.all.get_mut(name) {
             branch.stays_in_memory = stays_in_memory;
+            // A chosen wait that finds nothing has outlived its event, such as a child's outcome.
+            if branch.awaited.as_mut().is_some_and(|it| std::mem::take(&mut it.is_chosen)) {
+                self.times.forget();
+            }
             (branch.state, branch.since, branch.length) = (BranchState::Waiting, now, length);
         }
     }
@@ -285,9 +299,9 @@ impl Branches {
     /// flow will not be suspended soon. Its waits are then polled regularly, because a hint can be
     /// lost.
     pub fn time_until_wake(&self, now: Instant, polls: bool) -> Option<Duration> {
-        let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
-        let live = self.waiting().filter(|(_, it)| it.stays_in_memory || missed.is_none());
-        let missed = missed.filter(|_| self.reopened_wait.is_none());
+        let has_caught_up = self.oldest_event().is_none();
+        let live = self.waiting().filter(|(_, it)| it.stays_in_memory || has_caught_up);
+        let missed = self.time_until_event(now).filter(|_| self.reopened_wait.is_none());
         let heads = self.heads();
         live.map(|(_, it)| it.time_until_wake(now, polls, &heads)).chain(missed).min()
     }
@@ -295,7 +309,7 @@ impl Branches {
     /// Wakes the sleeps and waits that are due, and returns their names. Missed events are
     /// delivered first.
     pub fn wake_due(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
-        let has_caught_up = self.first_missed().is_none();
+        let has_caught_up = self.oldest_event().is_none();
         self.wake_if(now, |it, heads| {
             (has_caught_up || it.stays_in_memory) && it.time_until_wake(now, polls, heads).is_zero()
         })
@@ -337,9 +351,12 @@ impl Branches {
         if self.reopened_wait.is_some() {
             return BranchAction::Busy;
         }
-        let new_heads = self.wake_if(now, Branch::must_poll);
-        if !new_heads.is_empty() {
-            return BranchAction::Release(new_heads);
+        let mut released = self.wake_if(now, Branch::must_poll);
+        if self.is_accounted {
+            released.extend(self.release(|it| it.state == BranchState::Held));
+        }
+        if !released.is_empty() {
+            return BranchAction::Release(released);
         }
         let rank =
             |it: &Branch| if let BranchState::Queued(rank) = it.state { Some(rank) } else { None };
@@ -352,7 +369,7 @@ impl Branches {
             BranchAction::Idle
         };
         if first.is_none_or(|rank| rank == NEW)
-            && let Some(missed) = self.catch_up(now, next == BranchAction::Idle)
+            && let Some(missed) = self.next_event(now, next == BranchAction::Idle)
         {
             return missed;
         }
@@ -361,63 +378,12 @@ impl Branches {
         })
     }
 
-    /// Parks a sleep or a wait until all earlier missed events have been delivered.
-    pub(super) fn expect(&mut self, name: &str, expected: Expected) {
-        if let Some(branch) = self.all.get_mut(name) {
-            (branch.state, branch.expected) = (BranchState::Expecting, expected);
-        }
-    }
-
-    pub(super) fn expecting(&self) -> impl Iterator<Item = (&Arc<str>, &Branch)> {
-        self.all.iter().filter(|(_, it)| it.state == BranchState::Expecting)
-    }
-
-    fn first_missed(&self) -> Option<(Moment, Arc<str>)> {
-        let timed = self
-            .expecting()
-            .filter_map(|(name, it)| Some((self.missed.moment(name, &it.expected)?, it.nth, name)));
-        timed.min().map(|(moment, _, name)| (moment, name.clone()))
-    }
-
-    /// Returns how long to delay a missed event while the handler is busy.
-    fn delay(&self, now: Instant, moment: Moment) -> Duration {
-        let is_polling = |it: &Branch| it.event_ms.is_some() && it.state == BranchState::Working;
-        self.missed.delay(now, moment, self.all.values().any(is_polling))
-    }
-
-    /// Releases the `Expecting` steps that turn out to have missed no event. If there are none,
-    /// delivers the next missed event once it is due. After the flow's deadline, missed events come
-    /// first, because starting any other step would end the flow.
-    fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<BranchAction> {
-        let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
-        if let Some(question) = self.missed.question(&steps) {
-            return Some(BranchAction::ReadEventTimes(question));
-        }
-        let first = self.first_missed();
-        let untimed = steps.iter().filter(|(name, it)| {
-            self.missed.moment(name, it).is_none() && (!it.is_late || (is_idle && first.is_none()))
-        });
-        let mut released: Vec<_> = untimed.map(|(name, _)| Arc::clone(name)).collect();
-        if released.is_empty() {
-            let (moment, name) = first.filter(|it| is_idle || self.delay(now, it.0).is_zero())?;
-            let branch = self.all.get_mut(&name)?;
-            branch.event_ms = Some(moment.0);
-            self.missed.pass(now, &branch.expected, moment);
-            released.push(name);
-        }
-        for name in &released {
-            let branch = self.all.get_mut(name)?;
-            (branch.state, branch.since) = (BranchState::Working, now);
-        }
-        Some(BranchAction::Release(released))
-    }
-
     /// Returns `true` if the handler has active steps and none is working.
     pub fn is_idle(&self) -> bool {
         let works = |it: &Branch| match it.state {
             BranchState::Working => true,
             BranchState::Waiting => it.stays_in_memory,
-            BranchState::Queued(_) | BranchState::Expecting | BranchState::Blocked => false,
+            _ => false,
         };
         !self.all.is_empty() && !self.all.values().any(works)
     }

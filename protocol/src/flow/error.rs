@@ -95,6 +95,18 @@ pub enum StepError {
          hash order, the clock or randomness; compute that value in a step, or use FlowContext::now"
     )]
     Skipped(String),
+    /// A replay would begin a new step, although it has not requested a stored one.
+    #[error(
+        "the step `{new}` would begin, but the handler has not asked for the stored step `{stored}`; \
+         declare a change with FlowContext::renamed, drop_step or version and retry the flow, or \
+         retry it with --accept-changes if `{new}` repeats no work"
+    )]
+    Unaccounted {
+        /// The step that would begin.
+        new: String,
+        /// The first stored step that was not requested.
+        stored: String,
+    },
     /// The run's notes, which record its handled failures, have reached their maximum size.
     #[error(
         "the step `{0}` cannot begin, because the job's handled failures exceed {NOTES_BYTES_MAX} \

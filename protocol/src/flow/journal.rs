@@ -3,6 +3,7 @@
 //! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and can
 //! check the limits on steps without querying the store.
 
+mod accounting;
 pub(super) mod continuing;
 mod ending;
 mod exact;
@@ -15,13 +16,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::bounds::{NOTES_BYTES_MAX, REPLY_SUFFIX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
 use super::error::StepError;
+use super::event_times::{Awaited, EventTimesQuery};
 use super::failed_step::{FailedStep, FailedStepTracker};
-use super::missed::{EventTimesQuery, Expected};
-use super::notes::{Note, NoteHistory, StepFailure, UnsentNotes, WorkTime, is_internal};
+use super::notes::{
+    DEADLINE_STEP, Note, NoteHistory, StepFailure, UnsentNotes, WorkTime, is_internal,
+};
 use super::undecodable::is_deadline;
+use super::usage::Usage;
 use crate::job::Claim;
 use crate::job::encoding::MailKind;
 use crate::sort::CollectOrdered;
@@ -31,9 +37,6 @@ use crate::store::flows::runs::StoredFlow;
 use crate::store::flows::steps::STEPS_MAX;
 use crate::store::{SaveStep, StepRecord, StoreResult};
 use crate::time::{Instant, micros};
-
-/// The name of the step that holds the deadline of a flow.
-pub const DEADLINE_STEP: &str = "(deadline)";
 
 /// The first rank (position in the replay order) for results whose order is not in the flow's
 /// notes. These results are replayed after those with a recorded order. Among themselves, they keep
@@ -83,7 +86,8 @@ pub enum FlowStop {
     Continue(Arc<str>),
     /// The node is shutting down, and a branch has work left.
     Postponed,
-    /// A test [replays](Journal::replay_every_step) the flow after each step.
+    /// The flow has to be replayed: a try may still commit, or a test
+    /// [replays](Journal::replay_every_step) the flow after each step.
     Replay,
     /// The deadline of the flow has passed.
     Deadline,
@@ -189,6 +193,12 @@ pub struct Journal {
     unsent: UnsentNotes,
     /// The names that the handler has asked for.
     asked: BTreeSet<Arc<str>>,
+    /// The stored steps that the handler has yet to request, each with its position.
+    unaccounted: IndexMap<Arc<str>, usize>,
+    /// The final failures that the handler has got in this attempt, each with its message. A
+    /// wait for a failed child has none.
+    failures: Vec<(Arc<str>, String)>,
+    usage: Usage,
     /// The failures after which the handler has requested no further step.
     last_failures: Vec<(Arc<str>, FailedWork)>,
     /// The waits whose signals no node has decoded, each with its answer.
@@ -233,6 +243,9 @@ impl Journal {
             undecodable_deadlines: Vec::new(),
             unsent: UnsentNotes::after(&flow.steps, &history),
             asked: BTreeSet::new(),
+            unaccounted: history.accountable(&flow.steps),
+            failures: Vec::new(),
+            usage: Usage::default(),
             last_failures: Vec::new(),
             malformed: Vec::new(),
             lasting_notes: 0,
@@ -327,22 +340,26 @@ impl Journal {
         Ok(())
     }
 
-    /// Queues a newly entered sleep or wait if its event might have happened already. Queueing
-    /// ensures that such missed events are delivered in order. `sources` lists the mailbox sources
-    /// that might be ready.
-    pub fn expect(&mut self, name: &str, sources: Vec<MailSource>, unix_ms: u64) {
+    /// Notes that a newly entered step is a sleep, or a wait for `sources`. It is parked if its event
+    /// might have happened already, so that older events are delivered first. `may_be_ready` is
+    /// whether that applies to any of the sources.
+    pub fn expect(&mut self, name: &str, sources: &[MailSource], may_be_ready: bool, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
         let is_overdue = match self.steps.get(name) {
-            _ if self.history.ranks.contains_key(name) => return,
+            _ if self.history.ranks.contains_key(name) => None,
             Some(JournalEntry::Stored(step, _)) if step.result.is_none() => {
-                step.wakes_in == Some(Duration::ZERO)
+                Some(step.wakes_in == Some(Duration::ZERO))
             }
-            None if is_late || self.is_behind || self.branches.is_parked(name) => false,
-            _ => return,
+            None if is_late || self.is_behind || self.branches.is_parked(name) => Some(false),
+            _ => None,
         };
-        if is_late || is_overdue || !sources.is_empty() {
-            self.is_behind = true;
-            self.branches.expect(name, Expected { sources, is_overdue, is_late });
+        let Some(branch) = self.branches.all.get_mut(name) else { return };
+        let awaited = branch.awaited.insert(Awaited::new(sources.into()));
+        // An earlier attempt has fixed its place in the order.
+        awaited.is_chosen = self.history.ranks.contains_key(name);
+        if let Some(is_overdue) = is_overdue.filter(|it| *it || is_late || may_be_ready) {
+            (awaited.is_overdue, awaited.is_late) = (is_overdue, is_late);
+            (branch.state, self.is_behind) = (BranchState::Expecting, true);
         }
     }
 
@@ -353,7 +370,10 @@ impl Journal {
         events: StoreResult<FlowEventTimes>,
     ) {
         match events {
-            Ok(events) => self.branches.missed.record_event_times(question, events),
+            Ok(events) => {
+                self.is_behind = true;
+                self.branches.times.record(question, events);
+            }
             Err(error) => {
                 let error = format!("failed to read the flow's events: {error}");
                 self.stop(FlowStop::Fault(Fault::Store, error));
@@ -381,7 +401,7 @@ impl Journal {
         if let Some(stored) = self.history.failures.get_mut(name).and_then(VecDeque::pop_front) {
             self.unreplayed.remove(&stored.rank);
             self.add_last_failure(name, FailedWork::Step);
-            return Ok(StepLookup::Failure(stored.failure));
+            return Ok(StepLookup::Failure(self.observe_failure(name, stored.failure)));
         }
         let (step, rank) = match self.steps.get(name) {
             Some(JournalEntry::Stored(step, position)) => (step, self.rank(step, *position)),
@@ -419,6 +439,9 @@ impl Journal {
         };
         if let Some(rank) = rank {
             self.unreplayed.remove(&rank);
+        }
+        if let StepLookup::Result(json) = &found {
+            self.usage.note_result(name, counted_bytes(json));
         }
         Ok(found)
     }
@@ -477,7 +500,13 @@ impl Journal {
             return Err(StepError::TooLarge { name: name.into(), bytes, left });
         }
         (*reserved, self.bytes) = (bytes, others + bytes);
+        self.usage.note_result(name, bytes);
         Ok(())
+    }
+
+    /// Returns the room for the answer of a wait, or `None` if the wait must not take one yet.
+    pub fn room_for(&self, name: &str) -> Option<usize> {
+        self.branches.may_end(name).then(|| self.room())
     }
 
     /// Returns the number of bytes left for further results.
@@ -486,8 +515,9 @@ impl Journal {
     }
 
     /// Adds a wait's answer to the total size of the results.
-    pub fn received(&mut self, answer: &str) {
+    pub fn received(&mut self, name: &str, answer: &str) {
         self.bytes += counted_bytes(answer);
+        self.usage.note_result(name, counted_bytes(answer));
     }
 
     /// Adds the children of a step to the job's total number of children.
@@ -498,6 +528,11 @@ impl Journal {
         let total =
             Some(self.children.saturating_add(count)).filter(|total| *total <= CHILDREN_MAX);
         self.children = total.ok_or_else(|| StepError::TooManyChildren(name.into()))?;
+        self.usage.note_children(name, count);
+        // A replay counts the children after it has passed the step.
+        if matches!(self.steps.get(name), Some(JournalEntry::Passed)) {
+            self.usage.pass(name);
+        }
         Ok(())
     }
 
@@ -521,6 +556,7 @@ impl Journal {
     pub fn pass(&mut self, name: &str) {
         self.failed_steps.note_progress();
         self.unseen.remove(name);
+        self.usage.pass(name);
         let is_concurrent = self.branches.all.len() > 1;
         if !self.history.ranks.contains_key(name) {
             // If another node could not decode this wait's signal, store the note before any new

@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 use serde::{Deserialize, Serialize};
 
 use super::retries::{StoredBackoff, is_backoff};
+use crate::id::JobId;
 use crate::job::Claim;
 use crate::sort::OrderBy;
+use crate::store::flows::runs::{AddNotes, StoredFlow};
 use crate::store::{SaveStep, StepRecord, StepValue};
 
 /// The name prefix of the steps that hold notes. A handler cannot use such a name, because it
@@ -114,6 +116,44 @@ pub(super) enum Note {
     Declared,
     /// The handler has dropped this sleep or wait, which is deleted.
     Withdrawn(Arc<str>),
+    /// An attempt has stopped, because its handler did not request these stored steps.
+    Unrequested(Vec<Arc<str>>),
+    /// An operator has accepted that the handler does not request the steps of the latest
+    /// [`Unrequested`](Self::Unrequested).
+    Accepted,
+}
+
+/// The name of the step that holds the deadline of a flow.
+pub const DEADLINE_STEP: &str = "(deadline)";
+
+/// An operator's change to the journal of a flow that has died or halted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Amendment<'a> {
+    /// This failed step runs again, and the handler need not request the steps that followed it.
+    Reopen(&'a str),
+    /// The handler need not request the steps for whose absence the flow has halted.
+    AcceptChanges,
+}
+
+impl Amendment<'_> {
+    /// Returns the request that stores the amendment, or `None` if it names a step that has not
+    /// failed.
+    pub fn request(self, job: JobId, flow: &StoredFlow) -> Option<AddNotes> {
+        let history = NoteHistory::of(&flow.steps);
+        let notes = match self {
+            Self::Reopen(step) => {
+                let failed = history.failures.get(step).or(history.reopened.get(step))?.front()?;
+                // The handler may have requested the later steps only because of the failure.
+                let later = history.accountable(&flow.steps).into_iter();
+                let later = later.filter(|it| it.1 >= failed.position).map(|it| it.0).collect();
+                vec![Note::Retried(step.into()), Note::Unrequested(later), Note::Accepted]
+            }
+            Self::AcceptChanges => vec![Note::Accepted],
+        };
+        let name = format!("{PREFIX}{}", UnsentNotes::after(&flow.steps, &history).batches).into();
+        let notes = serde_json::to_string(&notes).ok()?.into();
+        Some(AddNotes { job, run: flow.run, name, notes })
+    }
 }
 
 /// A failure that an earlier attempt has stored.
@@ -150,6 +190,12 @@ pub(super) struct NoteHistory {
     /// The failures with which the flow died or halted. They are not replayed, but users
     /// still see them in the list of steps until those steps have run again.
     reopened: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
+    /// The steps that have ever been reopened.
+    pub(super) reopened_steps: IndexSet<Arc<str>>,
+    /// The steps of the latest [`Note::Unrequested`].
+    pub(super) unrequested: Vec<Arc<str>>,
+    /// The steps that the handler need not request.
+    accepted: IndexSet<Arc<str>>,
     /// Whether the notes include [`Note::Declared`].
     is_declared: bool,
     /// A step of a `JobContext` that has more than one result or failure. A handler can request a
@@ -190,13 +236,41 @@ impl NoteHistory {
         }
         history.unfinished.retain(|_, positions| !positions.is_empty());
         history.interrupted.retain(|step| history.unfinished.contains_key(step));
-        if !history.is_declared {
+        if history.is_declared {
+            // A try that was reported as failed has committed after all.
+            for step in steps.iter().filter(|it| it.result.is_some()) {
+                history.failures.remove(&step.name);
+            }
+        } else {
             let is_reused = |(name, failures): &(&Arc<str>, &VecDeque<_>)| {
                 failures.len() > 1 || steps.iter().any(|it| it.name == **name)
             };
             history.reused_name = history.failures.iter().find(is_reused).map(|it| it.0.clone());
         }
         history
+    }
+
+    /// Returns the stored steps that a replay has to request before it begins a new one, each with its
+    /// position. A sleep or an open wait has had no effect, and a step that another one encloses is
+    /// replayed with it.
+    pub(super) fn accountable(&self, steps: &[StepRecord]) -> IndexMap<Arc<str>, usize> {
+        let is_enclosed = |position: usize| {
+            let mut later = steps[position + 1..].iter();
+            !self.enclosures.is_empty()
+                && later.any(|it| self.enclosures.get(&it.name).is_some_and(|it| *it <= position))
+        };
+        let results =
+            steps.iter().enumerate().filter(|(_, it)| it.result.is_some() && !is_internal(it));
+        let failures =
+            self.failures.iter().filter_map(|(name, it)| Some((it.front()?.position, name)));
+        let backoffs = self.backoffs.iter().filter(|(_, it)| it.is_current);
+        let begun = self.unfinished.iter().filter_map(|(name, it)| Some((*it.first()?, name)));
+        let tried = failures.chain(backoffs.map(|(name, it)| (it.position, name))).chain(begun);
+        let all = results.map(|(position, it)| (position, &it.name)).chain(tried);
+        all.filter(|(position, name)| !is_enclosed(*position) && !self.accepted.contains(*name))
+            .map(|(position, name)| (name.clone(), position))
+            .filter(|(name, _)| **name != *DEADLINE_STEP)
+            .collect()
     }
 
     /// Records that a new try of `step` has ended, so that the step's earlier backoff or reopened
@@ -208,7 +282,12 @@ impl NoteHistory {
     }
 
     fn apply(&mut self, note: Note, rank: u64, position: usize) {
+        if let Note::Retried(step) | Note::Reopened { step, .. } = &note {
+            self.reopened_steps.insert(step.clone());
+        }
         match note {
+            Note::Unrequested(steps) => self.unrequested = steps,
+            Note::Accepted => self.accepted.extend(self.unrequested.drain(..)),
             Note::Version(_) | Note::Unhandled(_) | Note::AttemptFailed => {}
             Note::Declared => self.is_declared = true,
             Note::Withdrawn(step) => _ = self.ranks.remove(&step),

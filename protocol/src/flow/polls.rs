@@ -73,10 +73,10 @@ impl WaitPolls {
         self.children.swap_remove(&digest);
     }
 
-    /// Returns those of `sources` that may be ready.
-    pub fn maybe_ready(&self, sources: &[MailSource]) -> Vec<MailSource> {
+    /// Returns `true` if any of `sources` may be ready.
+    pub fn may_be_ready(&self, sources: &[MailSource]) -> bool {
         let is_unready = |it| self.unready.contains(&it) || self.children.contains_key(&it);
-        sources.iter().filter(|it| !is_unready(it.digest())).cloned().collect()
+        sources.iter().any(|it| !is_unready(it.digest()))
     }
 
     /// Returns how long a newly reached wait can delay its poll, unless it gets a hint.

@@ -11,7 +11,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::bounds::NUMBER_MAX;
-use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::job::{Due, JobState};
 use crate::time::micros;
 
@@ -68,11 +67,6 @@ impl StoreTime {
         self.ended_ago(age)
             .map(move |ms| from_ms.max(*ms.start())..=*ms.end())
             .filter(|ms| !ms.is_empty())
-    }
-
-    /// Returns when a job becomes due again after its node's lease has expired.
-    pub fn after_lease_expiry(self) -> DueTime {
-        self.after(micros(LEASE_EXPIRY_DELAY) / 1_000)
     }
 
     /// Returns the initial state and due time of a new, unclaimed job.

@@ -1,8 +1,8 @@
 //! The pause of a store that was restored from a backup.
 //!
 //! Jobs that finished after the backup would run again. A restore therefore pauses every known queue if
-//! the store has unfinished work, and lists those queues in one record. Resuming them leaves the queues
-//! that an operator had paused as they are.
+//! the store has unfinished jobs or schedules, and lists those queues in one record. No schedule ticks
+//! while that record exists. Resuming the queues leaves those that an operator had paused as they are.
 
 use std::collections::BTreeSet;
 

@@ -300,6 +300,14 @@ pub(crate) struct RetryArgs {
     #[arg(long, value_name = "STEP", conflicts_with_all = ["now", "dependants"], value_parser = NonEmptyStringValueParser::new())]
     pub(crate) from: Option<String>,
 
+    /// Run this failed step of a flow again, and keep the results of its other steps
+    #[arg(long, value_name = "STEP", conflicts_with_all = ["now", "dependants", "from"], value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) step: Option<String>,
+
+    /// Retry flows whose code has changed, even if it no longer asks for their stored steps
+    #[arg(long, conflicts_with_all = ["now", "dependants", "from", "step"])]
+    pub(crate) accept_changes: bool,
+
     /// Resume all halted flows, or those that match the options after --dead
     #[arg(long, group = "all", conflicts_with = "dependants")]
     pub(crate) halted: bool,
@@ -438,7 +446,12 @@ pub(crate) struct QueuesArgs {
 )]
 pub(crate) struct PauseArgs {
     /// Name of the queue to pause
-    pub(crate) queue: QueueName,
+    #[arg(required_unless_present = "restored")]
+    pub(crate) queue: Option<QueueName>,
+
+    /// Pause all queues and schedules, as after a restore. Use this before nodes start on a copy
+    #[arg(long, conflicts_with = "queue")]
+    pub(crate) restored: bool,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

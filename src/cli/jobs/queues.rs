@@ -62,6 +62,7 @@ pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
         let (mut lines, now_ms) = count(admin).await?;
         if !admin.restored_queues().await?.is_empty() {
             output::err(&format!("warning: {PAUSED_BY_RESTORE}"));
+            output::flush();
         }
         // By default, the JSON output lists only paused queues and those with waiting jobs, because
         // scripts may treat an empty list as an empty backlog.
@@ -71,9 +72,20 @@ pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
     })
 }
 
-/// Pauses a queue.
+/// Pauses a queue, or a restored store.
 pub(crate) fn run_pause(args: &PauseArgs) -> ExitCode {
-    set_paused(&args.queue, true, &args.store)
+    if let Some(queue) = &args.queue {
+        return set_paused(queue, true, &args.store);
+    }
+    database::with_admin(args.store.db.as_ref(), async |admin| {
+        let is_paused = admin.pause_restored().await?;
+        output::out(&match is_paused {
+            _ if args.store.json => json!({ "paused": is_paused }).to_string(),
+            true => PAUSED_BY_RESTORE.into(),
+            false => "the store has no unfinished job and no schedule, and is not paused".into(),
+        });
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Resumes a queue, or a restored store.

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
+use meshwork_actors::admin::Rerun;
 use meshwork_actors::admin::{Admin, Retried, RetrySelection, Skipped};
+use meshwork_protocol::flow::notes::Amendment;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, StoreError};
 use serde_json::json;
@@ -28,8 +30,10 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             return change::report(admin, BulkAction::RunNow, &args.ids, &due, args.store.json)
                 .await;
         }
-        if let Some(step) = &args.from {
-            return rewind(admin, args, step).await;
+        let amendment = args.accept_changes.then_some(Amendment::AcceptChanges);
+        let amendment = args.step.as_deref().map(Amendment::Reopen).or(amendment);
+        if let Some(how) = args.from.as_deref().map(Rerun::From).or(amendment.map(Rerun::Amended)) {
+            return rewind(admin, args, how).await;
         }
         let mut done = Retried::default();
         let change = async |jobs| admin.apply(BulkAction::Retry, jobs).await;
@@ -58,11 +62,11 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
     })
 }
 
-async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<ExitCode> {
+async fn rewind(admin: Admin<'_>, args: &RetryArgs, how: Rerun<'_>) -> Fallible<ExitCode> {
     let mut left = Vec::new();
     let jobs = admin.batches(selection(args), &mut left).await?.concat();
     let (mut queued, mut complaints) = (Vec::new(), explain(args, left).0);
-    let result = admin.rewind_all(jobs, step, args.ids.is_empty(), |result| match result {
+    let result = admin.rewind_all(jobs, how, args.ids.is_empty(), |result| match result {
         Ok(job) => queued.push(job),
         Err(refusal) => complaints.push(refusal.to_string()),
     });

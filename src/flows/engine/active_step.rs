@@ -40,6 +40,8 @@ pub(crate) struct ActiveStep<'a> {
     began_ms: Option<u64>,
     /// Set if the timeout of the step has cut its current try short.
     pub(crate) timed_out: OnceLock<()>,
+    /// Set once a try has got a statement with which the application can commit the step.
+    pub(crate) may_commit: OnceLock<()>,
 }
 
 /// Enters a step, and waits until it can be replayed or may start. A replayed failure is returned
@@ -74,13 +76,11 @@ pub(crate) async fn look_up<'a>(
     sources: &[MailSource],
 ) -> Result<ActiveStep<'a>, JobError> {
     let mut step = ActiveStep::enter(cx, name, kind)?;
-    // Register a sleep or a wait, so that the events that the flow missed while suspended are
-    // delivered in order.
     if matches!(kind, StepKind::Sleep(_) | StepKind::Wait)
         && matches!(*StepStore::of_job(cx)?, StepStore::Node(_))
     {
         let flow = &mut *flow(cx);
-        flow.journal.expect(name, flow.polls.maybe_ready(sources), now_ms(cx));
+        flow.journal.expect(name, sources, flow.polls.may_be_ready(sources), now_ms(cx));
     }
     step.wait_while_parked().await;
     let found = {
@@ -115,6 +115,7 @@ impl<'a> ActiveStep<'a> {
             is_announced: false,
             began_ms: None,
             timed_out: OnceLock::new(),
+            may_commit: OnceLock::new(),
         })
     }
 
@@ -131,9 +132,17 @@ impl<'a> ActiveStep<'a> {
         .await;
     }
 
+    /// Waits until the event that ends this sleep or wait is the oldest one.
+    pub(crate) async fn await_turn(&self) {
+        flow(self.cx).journal.branches.await_turn(self.name);
+        self.wait_while_parked().await;
+    }
+
     /// Checks that the flow may start the step, and stores the pending notes.
     pub(crate) async fn begin(&mut self) -> Result<(), JobError> {
         self.admit().await?;
+        flow(self.cx).journal.hold_if_unaccounted(self.name, self.kind);
+        self.wait_while_parked().await;
         if self.kind == StepKind::Undoable {
             flow(self.cx).journal.begin_undoable(self.name);
             self.is_announced = true;
@@ -325,10 +334,10 @@ impl<'a> ActiveStep<'a> {
         self.fault(fault, error).await
     }
 
-    /// Resets the job's attempt count. The step must already be stored with this result.
+    /// Resets the job's counts of attempts and crashes. The step must already be stored with this result.
     pub(crate) async fn renew(&self, json: Arc<str>) {
         let cx = self.cx;
-        if cx.attempt() > 1 && !flow(cx).journal.has_renewed {
+        if (cx.attempt() > 1 || cx.0.job.is_suspect) && !flow(cx).journal.has_renewed {
             let step = SaveStep { renews_attempts: true, ..self.request(StepValue::Result(json)) };
             let write = write(cx, &mut flow(cx), step);
             let is_stored = check(cx, write.await).is_ok();

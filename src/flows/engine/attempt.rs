@@ -9,7 +9,8 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::notices::MailRouter;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
-use meshwork_protocol::job::{AWAITING_KEY, AttemptEnd, Disposition, RetryPolicy};
+use meshwork_protocol::job::encoding::StandingFailure;
+use meshwork_protocol::job::{AWAITING_KEY, AttemptEnd, Disposition, ERROR_BYTES_MAX, RetryPolicy};
 use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::Continued;
 
@@ -178,13 +179,20 @@ async fn died(cx: &JobContext, blame: Blame, error: String) -> Option<AttemptEnd
         return Some(end);
     }
     let journal = &mut flow(cx).journal;
+    let standing = journal.standing_failure(&error).map(str::to_owned);
     if journal.give_up(blame) {
         return Some(AttemptEnd::Halted(error));
     }
-    let step = journal.unfinished().next()?;
-    Some(AttemptEnd::Permanent(format!(
-        "{error}; the step `{step}` began but has no compensation, so check its effect"
-    )))
+    let error = match journal.unfinished().next() {
+        Some(step) => {
+            format!("{error}; the step `{step}` began but has no compensation, so check its effect")
+        }
+        None => error,
+    };
+    Some(AttemptEnd::Permanent(match standing {
+        Some(step) => StandingFailure::error(cx.id(), &step, &error, ERROR_BYTES_MAX),
+        None => error,
+    }))
 }
 
 async fn begin_next_run(cx: &JobContext) -> AttemptEnd {

@@ -62,9 +62,7 @@ fn run(
         }
         let flow = &mut *flow(&cx);
         match engine.returned.take().filter(|_| !flow.journal.stop_for_replay()) {
-            // Make any error permanent, because a retry would replay the same step results and fail
-            // in the same way.
-            Some(returned) => returned.map_err(JobError::permanent),
+            Some(returned) => returned.map_err(JobError::of_flow),
             None => Err(state::stop(flow)),
         }
     })

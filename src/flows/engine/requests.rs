@@ -134,6 +134,9 @@ pub(crate) fn submit(cx: JobContext, request: Request) -> LocalBoxFuture<'static
         if let Err(error) = asked {
             return halt(refusal(&cx, error)).await;
         }
+        if matches!(role, Role::Wait | Role::Reply) {
+            flow(&cx).journal.branches.add_rival(&name);
+        }
         requests
             .borrow_mut()
             .open

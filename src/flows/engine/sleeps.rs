@@ -34,6 +34,7 @@ pub(crate) async fn sleep(cx: &JobContext, name: &str, duration: Duration) -> Re
     if !left.is_zero() {
         step.pause(left).await;
     }
+    step.await_turn().await;
     step.pass();
     Ok(())
 }

@@ -52,9 +52,14 @@ pub(crate) fn subscribe(cx: &JobContext) -> bool {
     true
 }
 
-/// Reads the times of the events that the flow has missed. If the read fails, the flow starts no
+/// Reads the times of the events that the flow awaits. If the read fails, the flow starts no
 /// further step.
 pub(crate) async fn read_events(cx: &JobContext, question: EventTimesQuery) {
+    // A withdrawn wait may return a signal, which the read has to see. A failure is reported when
+    // the next step begins.
+    if flow(cx).journal.lasting_notes() > 0 {
+        _ = store_notes(cx).await;
+    }
     let events = match cx.0.extensions.get::<StepStore>().as_deref() {
         Some(StepStore::Node(store)) => {
             call_with_retries(&store.read_events, question.request(cx.id())).await

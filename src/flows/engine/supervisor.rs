@@ -211,6 +211,9 @@ impl Supervisor<'_> {
 
     fn suspend(&self, idle: Idle) {
         let flow = &mut *flow(self.cx);
+        if !idle.is_stopping && flow.journal.stop_if_held() {
+            return;
+        }
         let (end, drops_branch) = flow.journal.branches.suspend(store_now(self.cx, flow), idle);
         flow.verdict = Some(end);
         if drops_branch {

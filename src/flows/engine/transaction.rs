@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
@@ -82,17 +81,16 @@ pub(crate) async fn transact_on_own<T: Serialize + DeserializeOwned>(
         None if is_under_test(cx) => TEST_SQL.into(),
         None => return Err(needs_postgres(cx, name)),
     };
-    let has_statement = &AtomicBool::new(false);
     let transact = async {
         running.store_output().await?;
-        let recorder = StepRecorder { running, sql: &sql, has_statement };
+        let recorder = StepRecorder { running, sql: &sql };
         let mut scope = StepScope::new(cx, name);
         scope.commits_itself = true;
         match scope.enter(work(recorder)).await {
             // `work` failed although its step is committed, for example because the reply to
             // the commit was lost.
             Err(error)
-                if has_statement.load(Ordering::Relaxed) && committed(running).await?.is_some() =>
+                if running.may_commit.get().is_some() && committed(running).await?.is_some() =>
             {
                 running.fault(Fault::Store, error).await
             }
@@ -152,7 +150,6 @@ fn needs_postgres(cx: &JobContext, name: &str) -> JobError {
 pub struct StepRecorder<'a> {
     running: &'a ActiveStep<'a>,
     sql: &'a str,
-    has_statement: &'a AtomicBool,
 }
 
 impl StepRecorder<'_> {
@@ -165,7 +162,7 @@ impl StepRecorder<'_> {
         T: Serialize + DeserializeOwned,
     {
         let (json, value) = self.running.encode(result).map_err(|e| refusal(self.running.cx, e))?;
-        self.has_statement.store(true, Ordering::Relaxed);
+        self.running.may_commit.get_or_init(|| ());
         let ActiveStep { cx, name, .. } = *self.running;
         let parameter = step_parameter(cx.0.job.claim(), name, &json);
         Ok(StepStatement { sql: self.sql.into(), parameter, json, value })

@@ -8,7 +8,7 @@ use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::failed_tries::FailedTries;
 use meshwork_actors::runtime::guard::{Guarded, guarded};
 use meshwork_protocol::flow::notes::FailureKind;
-use meshwork_protocol::flow::{AfterTry, Fault, RetryRule, StepKind};
+use meshwork_protocol::flow::{AfterTry, Fault, FlowStop, RetryRule, StepKind};
 use meshwork_protocol::job::encoding::phrases::PANICKED;
 use meshwork_protocol::job::{AttemptEnd, RetryPolicy};
 use meshwork_protocol::time::micros;
@@ -147,7 +147,20 @@ pub(crate) async fn run(
         step.begin().await?;
         match work.run(&Try { step: &step, timeout }).await {
             Ok(value) => return Ok(value),
-            Err(error) => backoff = Some(Box::pin(back_off(&step, options, error)).await?),
+            Err(error) => {
+                let next = Box::pin(back_off(&step, options, error)).await;
+                // The failed try may still commit, until this attempt has ended and its fencing token
+                // is void. The next attempt then finds either that commit or this failure.
+                if step.may_commit.get().is_some() {
+                    if cx.0.job.spec.terms.at_most_once {
+                        let error = format!("the step `{name}` has failed, but may have committed");
+                        return step.fault(Fault::Mistake, error).await;
+                    }
+                    flow(cx).journal.stop(FlowStop::Replay);
+                    return step.block().await;
+                }
+                backoff = Some(next?);
+            }
         }
     }
 }

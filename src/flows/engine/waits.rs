@@ -45,12 +45,20 @@ async fn poll(
     flow(cx).polls.polling(step.name);
     loop {
         flow(cx).journal.branches.poll(step.name, sources);
-        let room = flow(cx).journal.room();
+        let room = flow(cx).journal.room_for(step.name);
         let poll = StepValue::Wait { sources: sources.into(), timeout_ms, room };
         let left_ms = match step.send(step.request(poll)).await? {
             Saved::Answered(answer) => return Ok(answer),
+            Saved::Ready => {
+                step.await_turn().await;
+                continue;
+            }
             Saved::Waiting(left_ms) => left_ms,
-            _ => None,
+            other => {
+                let error =
+                    format!("the store has answered the wait `{}` with {other:?}", step.name);
+                return step.fault(Fault::Store, error).await;
+            }
         };
         step.pause(left_ms.map_or(WAIT_SNOOZE, Duration::from_millis)).await;
     }
@@ -87,7 +95,7 @@ pub(in crate::flows) async fn wait(
             Some(answer) => answer,
             None => poll(&step, &sources, limit).await?,
         };
-        flow(cx).journal.received(&answer);
+        flow(cx).journal.received(name, &answer);
         step.renew(answer.clone()).await;
         answer
     };

@@ -28,7 +28,7 @@ use crate::periodic::declaration::ScheduleDeclaration;
 #[cfg(target_os = "linux")]
 use crate::setup::config::PassSettings;
 #[cfg(target_os = "linux")]
-use crate::setup::overlay::overlay;
+use crate::stores::overlay::overlay;
 
 impl MeshBuilder {
     /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.

@@ -20,8 +20,8 @@ use crate::setup::config::sources;
 #[cfg(feature = "settings")]
 use crate::setup::config::sources::SettingError;
 use crate::setup::config::{ConfigError, keys};
-use crate::setup::overlay::overlay;
 use crate::setup::placement::Placement;
+use crate::stores::overlay::overlay;
 use crate::stores::store::Store;
 use crate::wiring::links::Links;
 

@@ -1,7 +1,8 @@
 //! Gives handlers access to the [`Mesh`] handle of the node that runs them.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use crate::handle::RequestCheck;
 use crate::handlers::context::JobContext;
 use crate::handlers::error::JobError;
 use crate::node::handle::mesh::Mesh;
@@ -33,6 +34,10 @@ impl JobContext {
              TestMesh::context instead",
             )
         };
+        let check = self.is_flow().then(|| -> Arc<RequestCheck> {
+            let cx = self.clone();
+            Arc::new(move |job| cx.check_names([job]))
+        });
         Ok(self
             .0
             .extensions
@@ -41,6 +46,6 @@ impl JobContext {
             .0
             .wait()
             .clone()
-            .of_job(self.0.job.spec.clone()))
+            .of_job(self.0.job.spec.clone(), check))
     }
 }

@@ -37,6 +37,7 @@ use meshwork_protocol::wire::nudge::Nudge;
 use tokio::sync::{broadcast, watch};
 
 use crate::handle::MeshHandle;
+use crate::handle::RequestCheck;
 use crate::handle::stalls::StallWatch;
 use crate::handlers::late::LateData;
 use crate::monitoring::overview::Overviews;
@@ -494,8 +495,8 @@ impl Mesh {
 
 impl Mesh {
     /// Returns this handle as the one that the handler of `job` uses.
-    pub(super) fn of_job(mut self, job: Arc<JobSpec>) -> Self {
-        self.1.job = Some(job);
+    pub(super) fn of_job(mut self, job: Arc<JobSpec>, check: Option<Arc<RequestCheck>>) -> Self {
+        (self.1.job, self.1.check) = (Some(job), check);
         self
     }
 }

@@ -1,5 +1,6 @@
 //! The routes that retry, rewind, cancel, delete and run jobs: one, a selection, or all that match a filter.
 
+use meshwork_actors::admin::Rerun;
 use meshwork_actors::admin::{Admin, Retried, RetrySelection, RewindError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::Redacted;
@@ -50,7 +51,10 @@ async fn apply(
 ) -> StoreResult<Vec<JobId>> {
     let Some(step) = from else { return page.apply(action, jobs).await };
     let mut rewound = Vec::new();
-    let done = page.admin().rewind_all(jobs, step, is_by_filter, |it| rewound.extend(it)).await;
+    let done = page
+        .admin()
+        .rewind_all(jobs, Rerun::From(step), is_by_filter, |it| rewound.extend(it))
+        .await;
     if !rewound.is_empty() {
         page.mark_job(action.mark(&rewound));
     }

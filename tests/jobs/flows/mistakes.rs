@@ -123,7 +123,7 @@ async fn replay_may_change_the_arguments_of_children_but_not_their_order_or_numb
 
 #[test_macros::actix]
 async fn replay_after_every_step_finds_values_that_are_not_stored() {
-    for expected in ["did not reach the stored step `1`", "other arguments", "finished"] {
+    for expected in ["not asked for the stored step `1`", "other arguments", "finished"] {
         let handler = async move |cx: FlowContext, log: Log| {
             let unstable = log.add("attempt").to_string();
             match expected {

@@ -79,6 +79,22 @@ async fn rewind_withdraws_only_the_output_of_discarded_steps() {
 }
 
 #[test_macros::actix]
+async fn too_much_output_halts_the_flow_without_compensating_it() {
+    let (test, _, log) = start_keyed(async |cx: FlowContext, _| {
+        cx.compensate("refund", note("refund")).await?;
+        let emit = cx.step("emit", async |step| {
+            loop {
+                step.emit(&"x".repeat(ITEM_BYTES_MAX - 2)).await?;
+            }
+        });
+        emit.await
+    })
+    .await;
+    assert!(halt(&test).await.contains(&OUTPUT_BYTES_MAX.to_string()));
+    assert_eq!(log.count("refund"), 0);
+}
+
+#[test_macros::actix]
 async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
     let (test, ticket, _) = start_keyed(async |cx: FlowContext, _| {
         let is_first = run(&cx).await? == 1;
@@ -88,15 +104,9 @@ async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
                 step.emit(&item).await?;
                 return step.emit(&item).await;
             }
-            for _ in (0..=OUTPUT_BYTES_MAX).step_by(ITEM_BYTES_MAX) {
-                if step.emit(&item).await.is_err() {
-                    break;
-                }
+            for _ in 1..OUTPUT_BYTES_MAX / ITEM_BYTES_MAX as u64 {
+                step.emit(&item).await?;
             }
-            let error = step.emit(&item).await.unwrap_err();
-            assert!(
-                error.is_permanent() && error.message().contains(&OUTPUT_BYTES_MAX.to_string())
-            );
             Ok(())
         })
         .await?;

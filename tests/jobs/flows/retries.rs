@@ -99,7 +99,7 @@ async fn manual_retry_gives_new_attempts_only_to_the_steps_that_failed_last() {
         flaky(&cx, "card", 1).max_attempts(1).await.unwrap_err();
         let (ship, mail) =
             tokio::join!(flaky(&cx, "ship", 5), flaky(&cx, "mail", 1).max_attempts(1));
-        ship.and(mail).map_err(|_| JobError::snooze(HOUR, "unrelated text"))
+        ship.and(mail).map_err(|_| JobError::permanent("unrelated text"))
     })
     .await;
     assert_eq!(finish(&test, &flow).await, "dead: unrelated text");
@@ -111,14 +111,14 @@ async fn manual_retry_gives_new_attempts_only_to_the_steps_that_failed_last() {
 }
 
 #[test_macros::actix]
-async fn failed_step_needs_a_rewind_to_run_again_once_a_later_step_has_started() {
+async fn retry_does_not_run_a_failed_step_again_once_a_later_step_has_started() {
     let (test, flow, log) = start(async |cx: FlowContext, _| match flaky(&cx, "ship", 5).await {
         Err(error) => step(&cx, "refund").await.and(Err(error)),
         shipped => shipped,
     })
     .await;
-    let dead = "dead: unavailable (attempt 3 of 3)";
-    assert_eq!([finish(&test, &flow).await, retry(&test, &flow).await], [dead; 2]);
+    assert!(finish(&test, &flow).await.starts_with("dead: unavailable (attempt 3 of 3); "));
+    assert!(!test.mesh().retry(&flow).await.unwrap());
     assert_eq!((log.count("ship"), log.count("refund")), (3, 1));
     test.mesh().rewind(&flow, "ship").await.unwrap();
     assert_eq!(finish(&test, &flow).await, "ship");

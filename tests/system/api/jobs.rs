@@ -43,7 +43,8 @@ async fn enqueue_and_await(api: &Api) {
     assert_eq!(outcome, expected);
 
     // A client that lost the response repeats the request, here with a byte order mark.
-    let again = format!("\u{feff}{}", json!({ "handler": "echo", "arguments": arguments, "id": id }));
+    let again =
+        format!("\u{feff}{}", json!({ "handler": "echo", "arguments": arguments, "id": id }));
     expected["duplicate"] = true.into();
     assert_eq!(api.expect(200, "POST /jobs", &again).await, expected);
 

@@ -111,7 +111,12 @@ async fn check(dir: &ShellDir, db: &str) {
     cli(0, "retry --dead --from quote", "queued: 1");
     // A flow that was resumed after a bulk rewind had listed it is left alone.
     let admin = meshwork_actors::admin::Admin::new(client.store(), None);
-    admin.rewind_all(vec![id(1)], "quote", true, |it| assert!(it.is_err())).await.unwrap();
+    admin
+        .rewind_all(vec![id(1)], meshwork_actors::admin::Rerun::From("quote"), true, |it| {
+            assert!(it.is_err())
+        })
+        .await
+        .unwrap();
     for n in (1..=11).chain([13]) {
         let job = api.ok(&format!("GET /jobs/{}", id(n))).await;
         let (run, steps) =

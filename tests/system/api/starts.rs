@@ -70,7 +70,8 @@ async fn check(dir: &ShellDir, db: &str) {
     let other = mesh.signal_or_start(signal("c"), relay(1).id(a.id())).await.unwrap_err();
     assert!(other.to_string().contains("belongs to a job with other arguments"), "{other}");
     let arguments = mesh.job_details(a.id()).await.unwrap().unwrap().arguments;
-    let reused = mesh.signal_or_start(signal("c"), relay(arguments.parse().unwrap()).id(a.id())).await;
+    let reused =
+        mesh.signal_or_start(signal("c"), relay(arguments.parse().unwrap()).id(a.id())).await;
     assert_eq!(reused.unwrap_err(), SignalError::Finished(a.id()));
     assert_eq!(api.find("handler=relay").await, [id]);
 

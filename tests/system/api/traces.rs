@@ -86,8 +86,9 @@ async fn check_stops(api: &Api) {
         ("error", "ship", false),
         ("panic", "ship", false),
         ("timeout", "ship", false),
-        ("late", "notify", true),
-        ("parent", "notify", true),
+        // The error of these two names the failure that a retry would replay.
+        ("late", "ship", false),
+        ("parent", "ship", false),
     ] {
         let timeout = if way == "timeout" { "200ms" } else { "1h" };
         let job =

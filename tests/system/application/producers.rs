@@ -88,7 +88,9 @@ async fn order(Order(way): Order, cx: FlowContext) -> Result<(), JobError> {
         Way::Child => drop(cx.start_detached("mail", Enqueue::new(&Mail(way))).await?),
         _ => {
             _ = cx
-                .step("mail", async move |step| Ok(step.job().enqueue(Mail(way)).await?.id()))
+                .step("mail", async move |step| {
+                    Ok(step.job().enqueue_detached("mail", Mail(way)).await?.id())
+                })
                 .await?;
         }
     }

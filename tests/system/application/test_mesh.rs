@@ -72,7 +72,11 @@ async fn drain_runs_children_and_the_retries_of_a_called_actor() {
         let child = cx.start_child("mail", Enqueue::new(&Mail(1))).await?;
         cx.outcome("mailed", &child).await?.into_result()?;
         cx.step("add", async |step| {
-            Ok(step.job().mesh()?.call(Counter::message("a", &Add)).await?)
+            Ok(step
+                .job()
+                .mesh()?
+                .call(step.job().child("add", Counter::message("a", &Add)))
+                .await?)
         })
         .await?;
         Ok(())

@@ -5,11 +5,13 @@ use std::future::ready;
 use meshwork::Mesh;
 use meshwork::admin::JobState;
 use meshwork::web::{Access, Dashboard, Listener, Role, Serving, User};
-use meshwork_test_support::web::{TOKEN, serve};
+use meshwork_test_support::web::TOKEN;
 
 use super::shop::{LATER, charge, failing, node, until_stored};
 use super::tab::Tab;
 use crate::api::tower::nest;
+
+const READ_TOKEN: &str = "only-for-looking-at";
 
 fn serve_with(mesh: &Mesh, access: Access) -> Serving {
     let listener = Listener::bind("127.0.0.1:0", &access).unwrap();
@@ -23,8 +25,9 @@ async fn viewer_gets_no_buttons_until_signing_in() {
     let mesh = node("a").start().await.unwrap();
     let dead = mesh.enqueue(failing("ada", "declined")).await.unwrap();
     until_stored(&mesh, 1, JobState::Dead).await;
-    let (tab, page) = (Tab::new().await, serve(&mesh));
-    tab.open(&format!("http://{}/", page.address())).await;
+    let access = Access::token(TOKEN).unwrap().read_token(READ_TOKEN).unwrap();
+    let (tab, page) = (Tab::new().await, serve_with(&mesh, access));
+    tab.open(&format!("http://{}/#token={READ_TOKEN}", page.address())).await;
     tab.shows("#account", "Read-only").await;
     let job = format!("jobs/{}", dead.id());
     for (view, part) in [
@@ -40,19 +43,18 @@ async fn viewer_gets_no_buttons_until_signing_in() {
     }
 
     tab.press("#account button").await;
-    tab.write("dialog input", "a-guess").await;
+    tab.write("dialog input", READ_TOKEN).await;
     tab.shows("dialog [role=alert]", "This token does not allow changes").await;
     tab.value("$('dialog input').value = ''").await;
-    tab.write("dialog input", page.url().rsplit('=').next().unwrap()).await;
+    tab.write("dialog input", TOKEN).await;
     tab.until("$('#retry') && !$('dialog') && text('#account') == 'Sign out'").await;
     tab.press("#account button").await;
-    tab.until("!$('#retry') && text('#account').includes('Read-only')").await;
+    tab.until("!$('#retry') && $('#sign-in')").await;
     tab.close().await;
 }
 
 #[test_macros::actix]
 async fn job_page_shows_redacted_arguments_to_a_read_only_user() {
-    const READ_TOKEN: &str = "only-for-looking-at";
     let mesh = node("a").start().await.unwrap();
     let job = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
     let access = Access::token(TOKEN).unwrap().read_token(READ_TOKEN).unwrap();

@@ -1,9 +1,10 @@
 //! Tests what the page does when one of its files fails to load.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex};
 
 use actix_web::{App, HttpResponse, HttpServer, guard, web};
-use meshwork::web::{Access, Dashboard};
+use meshwork::web::{Access, Dashboard, Role, User};
 
 use super::shop::node;
 use super::tab::Tab;
@@ -11,7 +12,8 @@ use super::tab::Tab;
 #[test_macros::actix]
 async fn page_reloads_once_for_a_missing_file_and_then_shows_an_error() {
     let mesh = node("a").start().await.unwrap();
-    let dashboard = Dashboard::new(&mesh, Access::local()).unwrap();
+    let access = Access::login(|_| ready(Ok(Some(User::new("ada", Role::Operator)))));
+    let dashboard = Dashboard::new(&mesh, access).unwrap();
     // The paths whose next request fails. Each failure removes one entry.
     let faults = Arc::new(Mutex::new(Vec::<&str>::new()));
     let app = {

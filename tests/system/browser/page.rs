@@ -199,7 +199,9 @@ async fn dashboard_shows_a_running_pass() {
     let passes = Passes::builder(folder.path()).registry(registry).workers(1);
     let mesh = Mesh::builder("a").store(Store::memory()).passes(passes).start().await.unwrap();
     let page = meshwork_test_support::web::serve(&mesh);
-    tab.open(&format!("http://{}/#passes", page.address())).await;
+    tab.open(&page.url()).await;
+    tab.until("$('#tiles')").await;
+    tab.go("passes").await;
     let call = mesh.passes().unwrap().call(Pass::named("resize", b"".as_slice()));
     let (called, ()) = tokio::join!(call, async {
         tab.shows("#passes-summary", "1 running").await;

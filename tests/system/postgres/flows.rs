@@ -346,7 +346,7 @@ impl Released {
 
     fn add_child(&self, parent: u64, add_child: &str, n: u64) {
         let job = json!({
-            "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 1,
+            "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 2,
             "origin": "a", "affinity": "a", "enqueued_ms": 0, "claim": false,
             "awaited": (add_child != "undo").then_some(true),
         });

@@ -83,7 +83,7 @@ async fn store_works_in_a_database_that_publishes_all_tables() {
     work(&SERVER, &database, "meshwork", &SERVER.url(&database)).await;
     let without_identity = "
         SELECT count(*) FROM pg_class c WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'r'
-            AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)";
+            AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)";
     assert_eq!(SERVER.ask(&database, without_identity), "0");
 }
 

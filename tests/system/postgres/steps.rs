@@ -12,6 +12,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::jobs::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
@@ -206,6 +207,54 @@ async fn flow_halts_if_a_transactional_step_does_not_commit_its_result() {
         let error = outcome.expect_err(end);
         assert!(error.contains("`own` returned a statement that was not committed"), "{error}");
         assert_eq!(effects, expected);
+    }
+}
+
+#[test_macros::actix]
+async fn waits_without_room_that_share_a_commit_are_stored_as_waits() {
+    let store = open(&SERVER.url(&database(&SERVER))).await;
+    running(&store).await;
+    ask(&store, signal(1, "b", 0)).await.unwrap();
+    let polls = ["a", "b", "c"].map(|name| {
+        let sources = vec![MailSource(format!("signal {name}"))];
+        let wait = StepValue::Wait { sources, timeout_ms: None, room: None };
+        ask(&store, SaveStep::new(claim(1, 1), name, wait))
+    });
+    let expected = [Saved::Waiting(None), Saved::Ready, Saved::Waiting(None)];
+    assert_eq!(futures_util::future::join_all(polls).await, expected.map(Ok));
+}
+
+#[test_macros::actix]
+async fn try_that_has_timed_out_commits_only_if_the_flow_gets_its_result() {
+    // The commit is slow either before or after it has checked the fencing token.
+    for slow in
+        ["SELECT pg_sleep(1); COMMIT", "SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_sleep(1); COMMIT"]
+    {
+        let pay = move |Pay(url): Pay, cx: FlowContext| async move {
+            let own = cx.step_in_own_transaction("own", async move |_, recorder| {
+                let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
+                actix_rt::spawn(connection);
+                let statement = recorder.statement(&[1_u32; 3])?;
+                client.batch_execute("BEGIN").await?;
+                client.execute(EFFECT, &[&"own"]).await?;
+                client.execute(&statement.sql(), &[&statement.parameter()]).await?;
+                actix_rt::spawn(async move { client.batch_execute(slow).await }).await??;
+                Ok(statement)
+            });
+            let paid = own.max_attempts(1).timeout(Duration::from_millis(500)).await;
+            cx.step("outlast", async |_| {
+                actix_rt::time::sleep(Duration::from_secs(1)).await;
+                Ok(())
+            })
+            .await?;
+            Ok::<_, JobError>(paid.unwrap_or_default())
+        };
+        let (outcome, effects) = run(Mesh::builder("a").job(pay)).await;
+        assert_eq!(
+            effects,
+            if outcome.unwrap() == Outcome::Succeeded([1; 3]) { "own" } else { "" },
+            "{slow}"
+        );
     }
 }
 

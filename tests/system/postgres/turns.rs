@@ -254,7 +254,7 @@ async fn client_notifies_an_actor_host_directly_only_if_it_inserts_few_messages(
 fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
     let serial_key = fires.map(|_| "k");
     let job = json!({
-        "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 1,
+        "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 5,
         "origin": "(timer)", "enqueued_ms": 0, "claim": false, "pinned": true, "affinity": "sql",
         "key": "k", "serial_key": serial_key, "delay_ms": delay_ms, "position": 1, "after": [],
     });

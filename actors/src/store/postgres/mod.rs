@@ -65,7 +65,7 @@ use meshwork_protocol::store::flows::compensation::{DropCompensations, IsKeyUnwi
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
-use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, Rewind};
+use meshwork_protocol::store::flows::runs::{AddNotes, Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
 use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, ReadVersions};
@@ -401,7 +401,7 @@ tasks! {
     // Schedules are polled regularly. If the polls used the bulk connection, they would keep it
     // open.
     Jobs, Write: ReadSchedules;
-    Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
+    Bulk, Write: SwapSchedule, Rewind, AddNotes, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
     Leases, Write: ReadCensus, CheckWrites, ReadAncestry, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;

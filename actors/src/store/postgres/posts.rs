@@ -136,7 +136,7 @@ impl From<PendingRequest<SaveStep>> for Post {
             owner: _,
         } = &asked.request;
         let (awaits, room) = match value {
-            StepValue::Wait { sources, room, .. } => (Some(MailSource::join(sources)), Some(*room)),
+            StepValue::Wait { sources, room, .. } => (Some(MailSource::join(sources)), *room),
             _ => (None, None),
         };
         let tie = (!jobs.is_empty()).then_some(*tie);
@@ -158,7 +158,8 @@ impl From<PendingRequest<SaveStep>> for Post {
         };
         let is_ordinary =
             !renews_attempts && forgets.is_empty() && withdraws.is_empty() && version.is_none();
-        let call = if is_ordinary && room.is_none() && tie.is_none() { POST_STEPS } else { POST };
+        let call =
+            if is_ordinary && row.awaits.is_none() && tie.is_none() { POST_STEPS } else { POST };
         let solo =
             (is_ordinary && jobs.len() <= 1).then(|| Box::new(Solo::Step(asked.request.clone())));
         let claimant = Claimant::of(&asked.request);

@@ -55,7 +55,8 @@ impl Solo {
                 query!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated),)
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
-                let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));
+                let (timeout_ms, room) =
+                    (timeout_ms.map(saturated), room.map(|it| saturated(it as u64)));
                 query!(
                     WAIT,
                     epoch,

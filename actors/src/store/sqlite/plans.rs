@@ -217,7 +217,15 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
         ),
         (MOVE_CLAIM, by_id.to_vec()),
         (RELEASE, by_id.to_vec()),
-        (HELD, vec![held, body]),
+        (
+            HELD,
+            vec![
+                held,
+                body,
+                "CORRELATED SCALAR SUBQUERY 1",
+                "SEARCH meshwork_steps USING COVERING INDEX meshwork_changed_steps (job=?)",
+            ],
+        ),
         (CANCELLING, vec!["SEARCH s USING INDEX cancelling (owner=?)", body]),
         (CLAIMS_OF, vec![held, body]),
         (

@@ -1,4 +1,4 @@
-//! Divides a flow's signals between the run that ends and the next one.
+//! Tells a flow when to begin a new run, and divides its signals between the two runs.
 //!
 //! The next run's arguments are final once the handler reaches [`CONTINUE_STEP`]. They cannot
 //! reflect a signal that another branch gets afterwards, so such a signal is withheld from the
@@ -11,11 +11,18 @@ use super::{FlowStop, Journal};
 use crate::job::Claim;
 use crate::job::encoding::MailKind;
 use crate::store::flows::runs::Continue;
+use crate::store::flows::steps::STEPS_MAX;
 
 /// The name of the step that ends a run. It is never stored.
 pub const CONTINUE_STEP: &str = "(continue)";
 
 impl Journal {
+    /// Returns `true` if the run has used half of its steps, of its room for results, or of its
+    /// children.
+    pub fn should_continue(&self) -> bool {
+        self.asked.len() >= STEPS_MAX / 2 || self.usage.is_half()
+    }
+
     /// Returns `true` if a wait must block instead of returning `answer` to the handler.
     pub fn withholds(&self, answer: &str) -> bool {
         let is_continuing = self.branches.all.contains_key(CONTINUE_STEP)

@@ -52,7 +52,8 @@ impl Journal {
                 return Blame { fault: Some(*fault), signals: self.malformed.clone() };
             }
             (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
-            (_, AttemptEnd::Panicked { .. }) => Some(Fault::Mistake),
+            // Only a decision ends a flow, and an error that asks for a retry is none.
+            (_, AttemptEnd::Panicked { .. } | AttemptEnd::Retry { .. }) => Some(Fault::Mistake),
             _ => None,
         };
         Blame { fault, signals: Vec::new() }

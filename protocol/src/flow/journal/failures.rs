@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::{FailedWork, Journal, JournalEntry, failed_outcomes};
 use crate::flow::error::StepError;
-use crate::flow::notes::Note;
+use crate::flow::notes::{FailureKind, Note, StepFailure};
 use crate::job::Recorded;
 use crate::job::encoding::FatalMistake;
 use crate::store::flows::mailbox::read_outcome;
@@ -30,6 +30,25 @@ impl Journal {
         if !self.history.followers.contains_key(name) {
             self.last_failures.push((name.into(), work));
         }
+    }
+
+    /// Returns a step's final failure as the handler gets it. No retry would change it, so it is
+    /// permanent.
+    pub(super) fn observe_failure(&mut self, name: &str, failure: StepFailure) -> StepFailure {
+        self.failures.push((name.into(), failure.message.clone()));
+        StepFailure { kind: FailureKind::Permanent, delay_ms: None, ..failure }
+    }
+
+    /// Returns the failed step that would make a retry end with `error` again. That is a followed
+    /// failure, if it is that error or if the retry would run no step again.
+    pub fn standing_failure(&self, error: &str) -> Option<&str> {
+        let is_last = |name: &str| self.last_failures.iter().any(|it| *it.0 == *name);
+        let mut followed = self.failures.iter().filter(|it| !is_last(&it.0));
+        let is_error = |it: &&(Arc<str>, String)| it.1 == error;
+        let is_rerun = self.failures.iter().filter(is_error).any(|it| is_last(&it.0));
+        let cause = followed.clone().find(is_error).filter(|_| !is_rerun);
+        let step = cause.or_else(|| followed.next().filter(|_| self.last_failures.is_empty()))?;
+        (!self.has_compensations && self.stop.is_none()).then_some(&*step.0)
     }
 
     /// Forgets the failures after which the handler requested no further step, so that an
@@ -66,6 +85,7 @@ impl Journal {
         }
         if failed_outcomes(answer).next().is_some() {
             self.add_last_failure(name, FailedWork::Child);
+            self.failures.push((name.into(), String::new()));
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ impl Journal {
         if !self.asked.insert(name.clone()) {
             return Err(StepError::Duplicate(name.to_string()));
         }
+        self.account_for(name);
         for (after, _) in self.last_failures.drain(..) {
             self.unsent.push(Note::Followed { after, step: name.clone() });
         }
@@ -38,6 +39,7 @@ impl Journal {
         // Store the order of the results so far. Every replay then delivers the result that caused
         // the drop first, and drops the same step.
         self.unsent.mark_urgent();
+        self.branches.rivals.swap_remove(name);
         let failure = self.history.failures.get_mut(name).and_then(VecDeque::pop_front);
         let (rank, position) = match (failure, self.steps.get(name)) {
             (Some(failure), _) => {
@@ -61,6 +63,7 @@ impl Journal {
     pub fn withdraw(&mut self, name: &Arc<str>) {
         if self.steps.remove(name).is_some() {
             self.push_lasting(Note::Withdrawn(name.clone()));
+            self.branches.times.forget();
         }
     }
 

@@ -89,7 +89,7 @@ impl Journal {
                     let failure =
                         StepFailure { message: dead.text().into(), delay_ms: None, ..failure };
                     self.fail_finally(name, failure.clone());
-                    return AfterTry::Fail(failure);
+                    return AfterTry::Fail(self.observe_failure(name, failure));
                 }
             };
         if let Some(branch) = self.branches.all.get_mut(name) {

@@ -9,7 +9,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
 use super::family::{FamilyBars, arrival};
 use crate::flow::failed_step::FailedStep;
-use crate::flow::journal::DEADLINE_STEP;
+use crate::flow::notes::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
 use crate::job::encoding::MailKind;

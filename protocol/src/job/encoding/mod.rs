@@ -7,6 +7,7 @@
 //! | [`StepBackoff`] | a failed job's error |
 //! | [`FatalMistake`] | a dead job's error |
 //! | [`TimerOrigin`] | a job's origin |
+//! | [`StandingFailure`] | the error of a dead flow |
 //! | [`Unreadable`] | the error of an actor's message |
 //! | [`MailKind`] | a mailbox entry's source |
 //!
@@ -21,7 +22,7 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::id::NodeId;
+use crate::id::{JobId, NodeId};
 use crate::job::state::JobState;
 
 /// A flow that waits for an operator. It is stored as a failed job that is due in the far future.
@@ -170,6 +171,29 @@ impl TimerOrigin {
     /// Returns `true` if a job's `origin` is this marker.
     pub fn matches(self, origin: &NodeId) -> bool {
         origin.as_str() == self.as_str()
+    }
+}
+
+/// A dead flow that a plain retry would not help, because it would replay a step's failure. This
+/// condition is stored at the end of the flow's error.
+#[derive(Clone, Copy, Debug)]
+pub struct StandingFailure;
+
+impl StandingFailure {
+    /// The id tells the flow from a parent whose error quotes it.
+    fn ending(job: JobId) -> String {
+        format!("` is kept in the journal of {job}")
+    }
+
+    /// Returns the error to store for a flow that dies of `error` after `step` has failed.
+    pub fn error(job: JobId, step: &str, error: &str, bytes_max: usize) -> String {
+        let error = &error[..error.floor_char_boundary(bytes_max.saturating_sub(256))];
+        format!("{error}; the failure of the step `{step}{}", Self::ending(job))
+    }
+
+    /// Returns `true` if the dead flow `job` has this condition.
+    pub fn matches(job: JobId, error: &str) -> bool {
+        error.ends_with(&Self::ending(job))
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! [`settled`](super::settled) checks that the last job eventually runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::{HandlerName, JobId, Tenant};
@@ -20,6 +20,8 @@ pub(super) struct DebouncedJobs {
     /// The jobs that ran and failed permanently, each with the job that has replaced it since, if
     /// any.
     died: Died,
+    /// The jobs that were cancelled before they were replaced. A newer job can still replace them.
+    cancelled: BTreeSet<JobId>,
 }
 
 type Died = BTreeMap<JobId, Option<JobId>>;
@@ -50,13 +52,18 @@ impl Invariant for DebouncedJobs {
             if states == [Some(JobState::Running), Some(JobState::Dead)] {
                 self.died.insert(*job, None);
             }
+            if states[1] != Some(JobState::Cancelled) {
+                self.cancelled.remove(job);
+            } else if !is_replaced || before.as_ref().is_some_and(|it| it.replaced_by.is_none()) {
+                self.cancelled.insert(*job);
+            }
         }
         let has_changed = |job: &JobId| applied.changes.iter().any(|change| change.job == *job);
         for jobs in self.jobs.values().filter(|jobs| jobs.iter().any(has_changed)) {
             let rows = jobs.iter().filter_map(|job| Some((*job, world.status_of(job)?)));
             let rows: Vec<_> = rows.collect();
             check_dead(&rows, &mut self.died)?;
-            check_key(&rows, &self.died)?;
+            check_key(&rows, |job| self.died.contains_key(job) || self.cancelled.contains(job))?;
         }
         Ok(())
     }
@@ -84,16 +91,20 @@ fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), Stri
     Ok(())
 }
 
-/// Checks the jobs of one debounce key. `jobs` is sorted oldest first.
-fn check_key(jobs: &[(JobId, ClaimStatus)], died: &Died) -> Result<(), String> {
+/// Checks the jobs of one debounce key. `jobs` is sorted oldest first. `has_led` tells the jobs that
+/// have ended as the leader of a burst.
+fn check_key(
+    jobs: &[(JobId, ClaimStatus)],
+    has_led: impl Fn(&JobId) -> bool,
+) -> Result<(), String> {
     for (nth, (job, own)) in jobs.iter().enumerate() {
-        let Some(by) = own.replaced_by.filter(|_| !died.contains_key(job)) else { continue };
+        let Some(by) = own.replaced_by.filter(|_| !has_led(job)) else { continue };
         let Some((_, newer)) = jobs[nth + 1..].iter().find(|(other, _)| *other == by) else {
             return Err(format!("{job} is replaced by {by}, which is not newer"));
         };
         let has_outcome = own.state.is_final()
             && own.state == newer.state
-            && (newer.replaced_by.is_none() || died.contains_key(&by));
+            && (newer.replaced_by.is_none() || has_led(&by));
         let is_waiting = own.state == JobState::Scheduled
             && jobs[nth + 1..]
                 .iter()
@@ -134,7 +145,9 @@ mod tests {
         let jobs: Vec<_> = ids.into_iter().zip(jobs.iter().map(row)).collect();
         let died = jobs.iter().filter(|(_, it)| it.state == Dead && it.token.0 > 0);
         let mut died = died.map(|(job, _)| (*job, None)).collect();
-        check_dead(&jobs, &mut died).and_then(|()| check_key(&jobs, &died)).is_ok()
+        check_dead(&jobs, &mut died)
+            .and_then(|()| check_key(&jobs, |job| died.contains_key(job)))
+            .is_ok()
     }
 
     #[test]

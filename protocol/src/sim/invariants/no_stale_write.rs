@@ -104,8 +104,8 @@ fn is_replaced(
     match (before.state, after.state) {
         // A running job is replaced only by the request that ends its attempt.
         (JobState::Running, JobState::Scheduled) => ends_as(JobState::Failed),
-        (JobState::Running, JobState::Dead) => ends_as(JobState::Dead),
-        (JobState::Dead, JobState::Dead) => is_unowned,
+        (JobState::Running, end @ (JobState::Dead | JobState::Cancelled)) => ends_as(end),
+        (JobState::Dead, JobState::Dead) | (JobState::Cancelled, JobState::Cancelled) => is_unowned,
         // A waiting job can get an outcome, be cancelled or be replaced.
         (JobState::Scheduled, state) if state.is_final() => is_unowned,
         (state, JobState::Scheduled) => !state.is_final() && is_unowned,

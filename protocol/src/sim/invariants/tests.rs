@@ -131,6 +131,7 @@ fn invariants_allow_only_the_writes_needed_to_replace_a_debounced_job() {
             (Scheduled | Queued | Claimed | Failed, Scheduled)
                 | (Scheduled, Succeeded | Dead | Cancelled)
                 | (Dead, Dead)
+                | (Cancelled, Cancelled)
         );
         assert_eq!(is_allowed(unowned(before), replaced(after, 2)), expected, "{before}, {after}");
         let new_token = ClaimStatus { token: FencingToken(2), ..replaced(after, 2) };

@@ -24,10 +24,11 @@ impl Invariant for TokensGrow {
             if after.token < before.token || (changes_hands && after.token == before.token) {
                 return Err(format!("{job} went from {before:?} to {after:?}"));
             }
-            // The only exception: a dead debounced job may change once, to record the newer job
+            // The only exception: a dead or cancelled debounced job may change once, to record the newer job
             // that has replaced it. `DebouncedJobs` checks the timing of that change, and which job
             // is recorded.
-            let is_only_replaced = (before.state, before.replaced_by) == (JobState::Dead, None)
+            let is_only_replaced = matches!(before.state, JobState::Dead | JobState::Cancelled)
+                && before.replaced_by.is_none()
                 && *after == ClaimStatus { replaced_by: after.replaced_by, ..before.clone() };
             if before.state.is_final() && !is_only_replaced {
                 return Err(format!("{job} was {before:?}, and is {after:?}"));

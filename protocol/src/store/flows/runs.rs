@@ -111,6 +111,25 @@ pub enum Continued {
     NotOwner,
 }
 
+/// Adds a batch of [notes](crate::flow::notes) to a flow that is dead, cancelled or failed, for an
+/// operator.
+#[derive(Clone, Debug)]
+pub struct AddNotes {
+    /// The flow.
+    pub job: JobId,
+    /// The run that the caller has seen.
+    pub run: u32,
+    /// The name of the batch.
+    pub name: Arc<str>,
+    /// The notes, as JSON text.
+    pub notes: Arc<str>,
+}
+
+impl Request for AddNotes {
+    /// `false` if the flow has no step, is in another run or state, or has a step of that name.
+    type Response = bool;
+}
+
 /// Discards a step and all steps that were stored after it. The flow becomes due at once, in a new
 /// run.
 ///

@@ -37,7 +37,8 @@ pub struct SaveStep {
     /// unclaimed if the node has no lease, or the step [cannot claim](Self::may_claim). A store is
     /// also free to leave them unclaimed.
     pub owner: Option<Owner>,
-    /// Whether to reset the job's attempt count, so that the running attempt counts as its first.
+    /// Whether to reset the job's attempt count, so that the running attempt counts as its first, and
+    /// its counts of crashes and lease expiries.
     pub renews_attempts: bool,
     /// The handler's version. If the step is new, this is stored as the flow's version.
     pub version: Option<u32>,
@@ -142,6 +143,8 @@ pub enum Saved {
     Waiting(Option<u64>),
     /// The wait has this result: an [arrival](super::mailbox::Arrival) or a [timeout](super::mailbox::TIMED_OUT).
     Answered(Arc<str>),
+    /// The wait has a ready source or has timed out, but stays unanswered because it has no `room`.
+    Ready,
     /// The wait stays unanswered, because the values of its ready mailbox source exceed the wait's
     /// `room` in bytes.
     TooLarge,
@@ -190,8 +193,8 @@ pub enum StepValue {
         /// The timeout, which counts from the first poll.
         timeout_ms: Option<u64>,
         /// The maximum size of the values that answer the wait, in bytes. The outcomes of children
-        /// that did not succeed are not counted.
-        room: usize,
+        /// that did not succeed are not counted. With `None`, the wait is stored but never answered.
+        room: Option<usize>,
     },
 }
 

@@ -53,7 +53,9 @@ impl JobSummary {
     /// Returns `true` if the job has used its only attempt, so that only a retry by its id repeats it.
     #[doc(hidden)]
     pub fn has_used_only_attempt(&self) -> bool {
-        self.state.is_final() && self.max_attempts == 1 && self.attempts > 0
+        // A failed job with one attempt is a halted flow, whose attempt was refunded.
+        self.max_attempts == 1
+            && (self.state.is_final() && self.attempts > 0 || self.state == JobState::Failed)
     }
 }
 

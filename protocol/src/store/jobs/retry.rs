@@ -89,6 +89,8 @@ pub enum RetryRefusal {
     DescendantBusy(JobId),
     /// The job has used its only attempt, and the retry does not name its id.
     RunsOnce,
+    /// The flow would replay the failure of a step after which it has requested others.
+    StandingFailure,
 }
 
 impl fmt::Display for RetryRefusal {
@@ -117,6 +119,10 @@ impl fmt::Display for RetryRefusal {
                 "its descendant {job} is running or has compensations to finish; try again when \
                  it and they have finished, or rewind that job instead. Cancelling it can fail \
                  a flow that waits for it; see \"Rewinding\" in docs/flows/long-lived.md"
+            ),
+            Self::StandingFailure => f.write_str(
+                "it would replay the step failure that its error names; run that step again with \
+                 --step, rewind the flow with --from, or add --accept-changes if its code has changed",
             ),
             Self::RunsOnce => {
                 f.write_str("it may run only once; check its effect, and then retry it by its id")

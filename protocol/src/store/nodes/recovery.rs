@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::{Generation, JobId};
+use crate::job::encoding::Halted;
 use crate::job::{FinalCause, JobState};
 use crate::sort::OrderBy;
 use crate::store::bounds::NUMBER_MAX;
 use crate::store::error::{StoreError, StoreResult};
+use crate::time::micros;
 
 /// The default number of node crashes after which a job is marked dead. A crash counts only if the
 /// job ran alone. One or two can be coincidence; after three, the job is the likely cause.
@@ -92,12 +95,15 @@ impl LeaseEnd {
 ///   is no such message.
 /// - **Lease expiry.** The attempt is not counted, because nothing may have failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
-///   second ([`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY)). Unless the node's process
+///   second ([`LEASE_EXPIRY_DELAY`]). Unless the node's process
 ///   registers again, it is presumed to have crashed. After two such expiries the job is retried
 ///   alone, and those that follow count against its `crash_budget`.
 /// - **Shutdown.** A handler that is aborted by an orderly shutdown costs the job nothing.
 ///
 /// In all three cases, a started job that has only one attempt is marked dead.
+///
+/// A flow that has stored a step halts instead of dying, so a crash runs no compensation. Each step
+/// that it stores after a crash resets its counts.
 #[doc(alias = "poison_job")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashRule {
@@ -142,6 +148,8 @@ pub struct HeldJob {
     pub is_cancelled: bool,
     /// Whether the job is a [message](crate::job::JobSpec::is_message) to an actor, which needs no slot.
     pub is_message: bool,
+    /// Whether the job has stored a step.
+    pub is_flow: bool,
     /// Whether the job is a crash suspect: it was running at an earlier crash, and its handler has
     /// not returned since.
     pub is_suspect: bool,
@@ -151,8 +159,10 @@ pub struct HeldJob {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orphaned {
     /// The new state: queued, dead, cancelled, or failed if the job has to wait for
-    /// [`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY).
+    /// [`LEASE_EXPIRY_DELAY`].
     pub state: JobState,
+    /// Whether the job is a flow that halts. Its state is then failed.
+    pub halts: bool,
     /// Whether the job's handler had started running.
     pub had_begun: bool,
     /// Whether the started attempt is refunded.
@@ -233,6 +243,7 @@ impl CrashRule {
             let is_blamed = was_alone || job.is_suspect && (job.is_message || blames_job);
             let mut orphaned = Orphaned {
                 state: JobState::Queued,
+                halts: false,
                 had_begun,
                 is_uncounted: is_started && !is_crash && !job.runs_once,
                 charges: job.charges,
@@ -257,6 +268,9 @@ impl CrashRule {
             if is_over && !orphaned.state.is_final() {
                 orphaned.state = JobState::Dead;
                 orphaned.error = Some(format!("{}, and has no attempt left", end.error()));
+            }
+            if job.is_flow && orphaned.state == JobState::Dead {
+                orphaned.halt();
             }
             orphaned
         };
@@ -308,6 +322,17 @@ impl Orphaned {
         self.error = Some(format!("{error} {times}"));
     }
 
+    /// Keeps a flow for an operator, whose retry then has the full budgets.
+    fn halt(&mut self) {
+        (self.state, self.halts, self.is_uncounted) = (JobState::Failed, true, true);
+        (self.charges, self.strikes, self.strike) = (Charges::default(), 0, None);
+    }
+
+    /// Returns the delay after which a failed job is due, in milliseconds.
+    pub fn delay_ms(&self) -> u64 {
+        micros(if self.halts { Halted::DELAY } else { LEASE_EXPIRY_DELAY }) / 1_000
+    }
+
     /// Returns the cause to store with the new state.
     pub fn cause(&self) -> Option<FinalCause> {
         (self.state == JobState::Dead).then_some(FinalCause::Interrupted)
@@ -343,6 +368,7 @@ mod tests {
             strikes: 0,
             is_last: false,
             runs_once: false,
+            is_flow: false,
             is_cancelled: false,
             is_message: false,
             is_suspect: false,
@@ -355,6 +381,7 @@ mod tests {
         let (crashes, lapses) = charges;
         Orphaned {
             state,
+            halts: false,
             had_begun,
             is_uncounted: false,
             charges: Charges { crashes, lapses },
@@ -476,5 +503,18 @@ mod tests {
         assert_eq!(next_generation(7, Generation(90)), Ok(Generation(90)));
         assert!(matches!(next_generation(7, Generation(u64::MAX)), Err(StoreError::Unusable(_))));
         assert!(matches!(next_generation(NUMBER_MAX, Generation(0)), Err(StoreError::Unusable(_))));
+    }
+
+    #[test]
+    fn flow_halts_where_a_job_would_die() {
+        let spent =
+            [started(1, CRASH_BUDGET - 1, 0), HeldJob { runs_once: true, ..started(1, 0, 0) }];
+        for job in spent {
+            let orphan = |job| CrashRule::default().orphan(LeaseEnd::Crash, 1, &[job]).remove(0);
+            assert_eq!(orphan(job).state, JobState::Dead);
+            let flow = orphan(HeldJob { is_flow: true, ..job });
+            assert!(Halted::matches(flow.state, std::time::Duration::from_millis(flow.delay_ms())));
+            assert_eq!((flow.charges, flow.is_uncounted), (Charges::default(), true));
+        }
     }
 }

@@ -81,7 +81,7 @@ async fn flow(flow: Flow, cx: FlowContext, world: Data<World>) -> Result<(), Job
     }
     returned?;
     world.prune_during(flow.seed).await?;
-    if flow.program.fails { Err(JobError::retry(BUSINESS_FAILURE)) } else { Ok(()) }
+    if flow.program.fails { Err(JobError::permanent(BUSINESS_FAILURE)) } else { Ok(()) }
 }
 
 pub fn node(world: &World) -> MeshBuilder {
@@ -279,7 +279,7 @@ impl Run<'_> {
             },
             Op::Timeout(ops) => tokio::select! {
                 result = self.ops(ops) => result,
-                _ = cx.sleep(name, tick) => Err(JobError::retry("too slow")),
+                _ = cx.sleep(name, tick) => Err(JobError::permanent("too slow")),
             },
             Op::Unordered(branches) => {
                 stream::iter(branches)
@@ -307,7 +307,7 @@ impl Run<'_> {
                     errors
                         .extend(Box::pin(self.op(*label, op)).await.err().map(|it| it.to_string()));
                 }
-                if errors.is_empty() { Ok(()) } else { Err(JobError::retry(errors.join(", "))) }
+                if errors.is_empty() { Ok(()) } else { Err(JobError::permanent(errors.join(", "))) }
             }
         }
     }

@@ -191,7 +191,7 @@ pub fn signal_or_start(n: u64, mut job: JobSpec) -> PostSignal {
 
 pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue {
     let sources = sources.iter().map(|source| MailSource((*source).into())).collect();
-    StepValue::Wait { sources, timeout_ms, room }
+    StepValue::Wait { sources, timeout_ms, room: Some(room) }
 }
 
 /// Returns a chunk of job output. Its `is_outline` flag is set if `next` is even.

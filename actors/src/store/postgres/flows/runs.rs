@@ -1,9 +1,9 @@
-//! Rewinds a flow to one of its steps.
+//! Rewinds a flow to one of its steps, and adds an operator's notes.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::bounds::SETTLE_MAX;
-use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
+use meshwork_protocol::store::flows::runs::{AddNotes, Rewind, Rewound};
 use meshwork_protocol::store::jobs::retry::{RetryPlan, RetryRefusal};
 
 use crate::store::postgres::connection::{PgConnection, PgError};
@@ -14,7 +14,7 @@ use crate::store::postgres::maintenance::{catch_up, followed, tidy};
 use crate::store::postgres::query::query;
 use crate::store::postgres::rows::{job_id, uuid};
 use crate::store::postgres::session::{AccessMode, PgSession};
-use crate::store::postgres::task::Task;
+use crate::store::postgres::task::{Task, count};
 
 const LOCK: &str = "
     SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1), s.replaced_by FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
@@ -22,6 +22,23 @@ const STEP: &str = "SELECT 1 FROM meshwork.steps WHERE job = $1 AND name = $2";
 const LOCK_DISCARDED: &str =
     "SELECT id FROM meshwork.lock_discarded($1, $2) id WHERE id IS NOT NULL";
 const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) || meshwork.debounce($4, 'replay'), $5)";
+
+const IS_FENCED: &str = "SELECT set_config('meshwork.is_fenced', 'on', true)";
+const ADD_NOTES: &str = "
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result)
+    SELECT s.id, s.token, meshwork.unix_ms(), s.attempts, $3, $4 FROM meshwork.job_states s
+    WHERE s.id = $1 AND coalesce(s.run, 1) = $2 AND s.state + 0 IN ({FAILED}, {DEAD}, {CANCELLED})
+        AND EXISTS (SELECT FROM meshwork.steps o WHERE o.job = $1)
+        AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = $1 AND o.name = $3)
+    RETURNING 1";
+
+impl Task for AddNotes {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
+        let (job, run) = (uuid(&self.job), i64::from(self.run));
+        let add = query!(ADD_NOTES, job, run, &*self.name, &*self.notes);
+        Ok(count(session, deadline, &[query!(LOCK, job), query!(IS_FENCED), add]).await? > 0)
+    }
+}
 
 impl Task for Rewind {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Rewound> {

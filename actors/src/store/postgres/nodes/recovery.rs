@@ -1,6 +1,5 @@
 //! Releases the jobs of a generation that has ended, as [`CrashRule`] decides.
 
-use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::store::Reaped;
 use meshwork_protocol::store::jobs::attempts::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::nodes::recovery::{
@@ -12,13 +11,14 @@ use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::jobs::transactions::transaction_lock;
 use crate::store::postgres::maintenance::leave_unsettled;
 use crate::store::postgres::query::query;
-use crate::store::postgres::rows::{job_id, millis, uuid};
+use crate::store::postgres::rows::{job_id, uuid};
 
 /// Locks the jobs that a node holds, and returns them oldest first.
 const HELD: &str = "
     SELECT held.id, held.started, held.crashes, held.lapses, held.attempts >= j.max_attempts,
         j.at_most_once OR j.max_attempts = 1, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
-        (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect, held.strikes
+        (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect, held.strikes,
+        held.has_steps IS TRUE AND EXISTS (SELECT FROM meshwork.steps w WHERE w.job = held.id OFFSET 0)
     FROM (
         SELECT * FROM meshwork.job_states s
         WHERE s.state = {CLAIMED} AND s.owner = $1 AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
@@ -31,12 +31,12 @@ const REQUEUE: &str = "
         cause = u.cause, crashes = u.crashes, lapses = u.lapses, attempts = s.attempts - u.uncounted,
         error = coalesce(u.error, s.error),
         finished_ms = CASE WHEN u.state IN ({DEAD}, {CANCELLED}) THEN c.unix_ms END,
-        due_ms = CASE WHEN u.state = {FAILED} THEN c.steady_ms + $9 ELSE s.due_ms END,
+        due_ms = CASE WHEN u.state = {FAILED} THEN c.steady_ms + u.delay_ms ELSE s.due_ms END,
         due_by = CASE WHEN u.state = {FAILED} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
         suspect = s.suspect OR u.suspect, strikes = u.strikes
     FROM unnest($1::uuid[], $2::smallint[], $3::int[], $4::int[], $5::int[], $6::text[], $7::boolean[],
-        $8::smallint[], $10::boolean[], $11::int[])
-        u(id, state, crashes, lapses, uncounted, error, begun, cause, suspect, strikes)
+        $8::smallint[], $9::bigint[], $10::boolean[], $11::int[])
+        u(id, state, crashes, lapses, uncounted, error, begun, cause, delay_ms, suspect, strikes)
     CROSS JOIN meshwork.clock() c
     WHERE s.id = u.id";
 const NOTE_STRIKES: &str = "UPDATE meshwork.nodes SET struck = $2 WHERE seq = $1";
@@ -97,6 +97,7 @@ pub(crate) async fn orphan(
             is_cancelled,
             is_message,
             is_suspect,
+            is_flow: row.try_get(11)?,
         });
         let id: Uuid = row.try_get(0)?;
         if row.try_get(7)? {
@@ -144,7 +145,7 @@ pub(crate) async fn orphan(
                 .iter()
                 .map(|orphan| orphan.cause().map_or(0, |cause| cause as i16))
                 .collect::<Vec<_>>(),
-            millis(LEASE_EXPIRY_DELAY),
+            orphans.iter().map(|orphan| orphan.delay_ms().cast_signed()).collect::<Vec<_>>(),
             orphans.iter().map(|orphan| orphan.is_suspect).collect::<Vec<_>>(),
             of(|orphan| i32::try_from(orphan.strikes).unwrap_or(i32::MAX)),
         ),

@@ -6,7 +6,7 @@ use meshwork_protocol::store::flows::compensation::{cancel_family, first_busy};
 use meshwork_protocol::store::flows::mailbox::{Arrival, ChildKind, MailSource};
 use meshwork_protocol::store::flows::resume::ResumeFlow;
 use meshwork_protocol::store::flows::runs::{
-    Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
+    AddNotes, Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
 };
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
@@ -141,6 +141,24 @@ impl Operation for Continue {
         rows_may_have_ended(tx, [seq])?;
         tx.released(priority);
         Ok(Ok(Continued::Done))
+    }
+}
+
+const ADD_NOTES: &str = sql!("
+    INSERT INTO meshwork_steps (job, name, attempt, at_ms, result, token, has_undo)
+    SELECT s.seq, ?3, s.attempts, ?5, ?4, s.token, 0 FROM job_states s
+    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND coalesce(s.run, 1) = ?2
+        AND s.state IN (" FAILED ", " DEAD ", " CANCELLED ")
+        AND EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq)
+        AND NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)");
+
+impl Operation for AddNotes {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let batch =
+            (self.job.as_bytes(), self.run, &self.name, &self.notes, number(tx.now.unix_ms));
+        Ok(Ok(tx.connection.prepare_cached(ADD_NOTES)?.execute(batch)? > 0))
     }
 }
 

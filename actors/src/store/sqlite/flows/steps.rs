@@ -19,7 +19,8 @@ const RUNNING: &str = sql!("
         NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)
     FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = " RUNNING " AND s.token = ?2");
 const MARK: &str = "
-    UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version)
+    UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version),
+        crashes = iif(?2, 0, crashes), lapses = iif(?2, 0, lapses), strikes = iif(?2, 0, strikes)
     WHERE seq = ?1";
 const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2 RETURNING received, iif(received, result, NULL)";
 const KEEP_SIGNALS: &str = sql!("
@@ -134,7 +135,7 @@ fn poll(
     job: i64,
     step: &SaveStep,
     sources: &[MailSource],
-    room: usize,
+    room: Option<usize>,
 ) -> rusqlite::Result<Saved> {
     let sources = MailSource::join(sources);
     let wait = (job, &step.name, &sources, number(step.claim.token.0));
@@ -144,14 +145,15 @@ fn poll(
         return Ok(Saved::Answered(result));
     }
     let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.monotonic_ms));
-    let result = match answer_to(tx, job, &sources, deadline_ms)? {
-        Some(source) => take(tx, job, &source, room)?,
-        None if left_ms == Some(0) => Some((TIMED_OUT.into(), None)),
-        None => return Ok(Saved::Waiting(left_ms)),
+    let result = match (answer_to(tx, job, &sources, deadline_ms)?, room) {
+        (None, _) if left_ms != Some(0) => return Ok(Saved::Waiting(left_ms)),
+        (_, None) => None,
+        (Some(source), Some(room)) => take(tx, job, &source, room)?,
+        (None, _) => Some((TIMED_OUT.into(), None)),
     };
     let Some((result, received)) = result else {
         tx.connection.prepare_cached(END_QUIET)?.execute([seq])?;
-        return Ok(Saved::TooLarge);
+        return Ok(if room.is_some() { Saved::TooLarge } else { Saved::Ready });
     };
     tx.connection.prepare_cached(ANSWER)?.execute((
         seq,

@@ -15,7 +15,8 @@ use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 
 pub(crate) const HELD: &str = sql!("
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
-        s.attempts >= j.max_attempts, j.at_most_once OR j.max_attempts = 1, s.cancelled, s.is_message, s.suspect, s.strikes
+        s.attempts >= j.max_attempts, j.at_most_once OR j.max_attempts = 1, s.cancelled, s.is_message, s.suspect, s.strikes,
+        s.has_steps AND EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq)
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
     WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 pub(crate) const REQUEUE: &str = "
@@ -52,6 +53,7 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
                 is_cancelled,
                 is_message,
                 is_suspect,
+                is_flow: row.get(12)?,
             };
             Ok((row_id, job))
         })?
@@ -69,6 +71,7 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
         reaped.add(id, &orphaned);
         new_strikes.add(id, &orphaned);
         let cause = orphaned.cause().map_or(0, |cause| cause as u8);
+        let due = tx.now.after(orphaned.delay_ms());
         let Orphaned {
             state, had_begun, is_uncounted, charges, is_suspect, strikes, error, ..
         } = orphaned;
@@ -76,7 +79,7 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
             note_error(tx, seq, error, None)?;
         }
         let finished_ms = state.is_final().then(|| number(tx.now.unix_ms));
-        let due_ms = (state == JobState::Failed).then(|| number(tx.now.after_lease_expiry().ms));
+        let due_ms = (state == JobState::Failed).then(|| number(due.ms));
         let Charges { crashes, lapses } = charges;
         let state = state.number();
         requeue.execute(params![

@@ -109,11 +109,13 @@ impl ScriptStep<'_> {
             (StepLookup::Failure(failure), _) => return Ok(failure.message.into()),
             (StepLookup::Sleep(left), _) => {
                 self.pause(left).await;
+                self.await_turn().await;
                 "".into()
             }
             (_, ScriptOp::Sleep(ms)) => {
                 self.send(self.request(StepValue::SleepMs(*ms))).await;
                 self.pause(Duration::from_millis(*ms)).await;
+                self.await_turn().await;
                 "".into()
             }
             (_, ScriptOp::Declined | ScriptOp::Flaky) => {
@@ -150,7 +152,10 @@ impl ScriptStep<'_> {
         let Self { attempt, name, kind } = *self;
         attempt.journal().ask(&name.into()).expect("a valid script");
         attempt.journal().enter(attempt.now(), name, kind).expect("a valid script");
-        attempt.journal().expect(name, Vec::from_iter(source), 0);
+        if matches!(kind, StepKind::Sleep(_) | StepKind::Wait) {
+            attempt.journal().branches.add_rival(&name.into());
+            attempt.journal().expect(name, source.as_slice(), source.is_some(), 0);
+        }
         self.wait_until_unparked().await;
         let found = attempt.journal().take(attempt.now(), name, kind).expect("a valid script");
         if matches!(found, StepLookup::New | StepLookup::Sleep(_)) {
@@ -174,6 +179,11 @@ impl ScriptStep<'_> {
 
     async fn wait_until_unparked(&self) {
         until(|| (!self.attempt.journal().branches.is_parked(self.name)).then_some(())).await;
+    }
+
+    async fn await_turn(&self) {
+        self.attempt.journal().branches.await_turn(self.name);
+        self.wait_until_unparked().await;
     }
 
     async fn admit(&self) {
@@ -259,10 +269,11 @@ impl ScriptStep<'_> {
     async fn wait(&self, sources: &[MailSource], timeout_ms: Option<u64>) -> Arc<str> {
         self.attempt.has_hints.set(true);
         loop {
-            let (sources, room) = (sources.to_vec(), self.attempt.journal().room());
+            let (sources, room) = (sources.to_vec(), self.attempt.journal().room_for(self.name));
             self.attempt.journal().branches.poll(self.name, &sources);
             match self.send(self.request(StepValue::Wait { sources, timeout_ms, room })).await {
                 Saved::Answered(answer) => return answer,
+                Saved::Ready => self.await_turn().await,
                 Saved::Waiting(Some(left_ms)) => self.pause(Duration::from_millis(left_ms)).await,
                 _ => self.pause(WAIT_SNOOZE).await,
             }

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 
 use crate::id::JobId;
-use crate::job::JobState;
+use crate::job::{Claim, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::compensation::{cancel_family, first_busy};
 use crate::store::flows::resume::ResumeFlow;
-use crate::store::flows::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use crate::store::flows::runs::{
+    AddNotes, Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
+};
 use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
 use crate::store::jobs::retry::{CheckRetry, RetryJobs, RetryRefusal};
 use crate::store::model::tables::mailbox::MailEntry;
 use crate::store::model::tables::steps::{StepList, StoredStep};
 use crate::store::model::{Apply, JobTable, TableRow};
 use crate::store::nodes::recovery::Charges;
+use crate::store::{SaveStep, StepValue};
 
 impl TableRow {
     /// Makes an unfinished job due, and resets its attempts.
@@ -96,6 +99,27 @@ impl Apply<Continue> for JobTable {
         self.nudge_for(Some(seq));
         self.settle(now);
         Ok(Continued::Done)
+    }
+}
+
+impl Apply<AddNotes> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &AddNotes) -> StoreResult<bool> {
+        let Some(&seq) = self.seqs.get(&m.job) else { return Ok(false) };
+        let is_added = self.change(seq, |row| {
+            let applies =
+                matches!(row.state, JobState::Failed | JobState::Dead | JobState::Cancelled)
+                    && row.run == m.run
+                    && !row.steps.is_empty()
+                    && row.steps.get(&m.name).is_none();
+            if applies {
+                let claim = Claim { job: m.job, token: row.token };
+                let step = SaveStep::new(claim, &m.name, StepValue::Result(m.notes.clone()));
+                let step = row.new_step(now, &step);
+                row.steps.put(step);
+            }
+            applies
+        });
+        Ok(is_added == Some(true))
     }
 }
 

@@ -17,7 +17,7 @@ impl TableRow {
         now: StoreTime,
         wait: &mut StoredStep,
         sources: &[MailSource],
-        room: usize,
+        room: Option<usize>,
     ) -> Saved {
         if let Some(result) = &wait.result {
             return Saved::Answered(result.clone());
@@ -25,12 +25,14 @@ impl TableRow {
         let is_old = std::mem::take(&mut wait.is_quiet) || wait.token != self.token;
         (wait.awaits, wait.token) = (sources.into(), self.token);
         let left_ms = wait.wakes.map(|wakes| now.until(wakes));
-        let result: Arc<str> = match self.answer_to(wait).cloned() {
-            None if left_ms == Some(0) => TIMED_OUT.into(),
-            None => {
-                wait.is_quiet = is_old;
-                return Saved::Waiting(left_ms);
-            }
+        let source = self.answer_to(wait).cloned();
+        if source.is_none() && left_ms != Some(0) {
+            wait.is_quiet = is_old;
+            return Saved::Waiting(left_ms);
+        }
+        let Some(room) = room else { return Saved::Ready };
+        let result: Arc<str> = match source {
+            None => TIMED_OUT.into(),
             Some(source) => {
                 let numbers = self.mail.next_of(&source);
                 let payloads =
@@ -50,7 +52,7 @@ impl TableRow {
         Saved::Answered(result)
     }
 
-    fn new_step(&mut self, now: StoreTime, m: &SaveStep) -> StoredStep {
+    pub(super) fn new_step(&mut self, now: StoreTime, m: &SaveStep) -> StoredStep {
         for name in &m.withdraws {
             for (nth, payload) in
                 self.steps.remove(name).into_iter().flat_map(StoredStep::into_signals)
@@ -97,7 +99,7 @@ impl Apply<SaveStep> for JobTable {
         let saved = self.change(seq, |row| {
             let mut step = known.unwrap_or_else(|| row.new_step(now, m));
             if m.renews_attempts {
-                row.attempts = 1;
+                (row.attempts, row.charges, row.strikes) = (1, Default::default(), 0);
             }
             let saved = match &m.value {
                 StepValue::Wait { sources, room, .. } => row.poll(now, &mut step, sources, *room),

@@ -21,6 +21,7 @@ impl JobTable {
             is_cancelled: row.is_cancelled,
             is_message: row.spec.is_message(),
             is_suspect: row.is_suspect,
+            is_flow: !row.steps.is_empty(),
         });
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
@@ -51,7 +52,7 @@ impl JobTable {
                     row.expires = None;
                 }
                 if orphaned.state == JobState::Failed {
-                    row.due = now.after_lease_expiry();
+                    row.due = now.after(orphaned.delay_ms());
                 }
             });
         }

@@ -193,16 +193,19 @@ pub(super) async fn compensations_wait_for_running_descendants_at_any_depth(t: S
 
 pub(super) async fn dead_flow_cancels_its_children_only_if_it_has_compensations(t: Subject) {
     let a = running(&t).await;
-    let fragile = JobSpec { max_attempts: 1, ..spec(3) };
-    insert(&t.store, &a, vec![unclaimed(spec(2), "a"), unclaimed(fragile, "a")]).await;
+    let fragile = JobSpec { max_attempts: 1, ..spec(4) };
+    insert(&t.store, &a, [spec(2), spec(3), fragile].map(|it| unclaimed(it, "a")).into()).await;
     run(&t, &a).await;
-    for (n, undo) in [(1, vec![spec(11)]), (2, vec![]), (3, vec![spec(13)])] {
+    for (n, undo) in [(1, vec![spec(11)]), (2, vec![]), (3, vec![spec(13)]), (4, vec![spec(14)])] {
         tie(&t, claim(n, 1), "undo", ChildKind::Undo, undo).await;
         tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(20 + n)]).await;
     }
-    finish(&t.store, vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into()))]).await;
+    let dead = |n| ended(n, Disposition::Dead("no".into()));
+    finish(&t.store, vec![succeeded(1, 1), dead(2), dead(3)]).await;
+    // Losing its node halts a flow, even in its last attempt.
     let [restarted] = register(&t.store, ["a"]).await;
-    assert_eq!(run(&t, &restarted).await, [id(21), id(22), id(13)]);
+    assert_eq!(state(&t.store, 4).await, JobState::Failed);
+    assert_eq!(run(&t, &restarted).await, [id(21), id(22), id(24), id(13)]);
     assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
 }
 

@@ -8,7 +8,7 @@ use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::report::NodeReport;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
-use meshwork_protocol::store::flows::runs::{Continue, Rewind};
+use meshwork_protocol::store::flows::runs::{AddNotes, Continue, Rewind};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
 use meshwork_protocol::store::jobs::retention::requests::ListEnded;
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
@@ -71,6 +71,7 @@ pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
         Step::Append(held, 1),
         Step::Signal(signal(0, "a", 1)),
         end(Disposition::Dead("no".into())),
+        Step::AddNotes(AddNotes { job: id(0), run: 1, name: "z".into(), notes: "[]".into() }),
         Step::Rewind(Rewind { job: id(0), run: 1, from: "x".into() }),
         run,
         Step::Continue(Continue { claim: held, run: 2, arguments: "2".into(), unseen: vec![] }),

@@ -111,6 +111,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),
+        Step::AddNotes(m) => changes_flow!(m.job, m),
         Step::DropCompensations(job) => changes_flow!(job, DropCompensations { jobs: vec![job] }),
         Step::Signal(m) => match &m.start {
             Some(job) => changes_flow!(job.spec.id, m.clone()),

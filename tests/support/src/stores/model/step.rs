@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::id::{JobId, NodeId, Owner};
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::store::flows::runs::{Continue, Rewind};
+use meshwork_protocol::store::flows::runs::{AddNotes, Continue, Rewind};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::flows::successors::successor_id;
 use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
@@ -33,6 +33,7 @@ pub(super) enum Step {
     Signal(PostSignal),
     Continue(Continue),
     Rewind(Rewind),
+    AddNotes(AddNotes),
     DropCompensations(JobId),
     /// Appends this many entries to the job's output. If the number is 0, sends the previous append
     /// again.

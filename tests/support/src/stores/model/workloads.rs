@@ -11,7 +11,8 @@ use meshwork_protocol::id::{Generation, Owner, Tenant};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::store::actors::bounds::{MESSAGE_KEPT, TIMER_RECHECK};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
-use meshwork_protocol::store::flows::runs::{Continue, Rewind};
+use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::flows::runs::{AddNotes, Continue, Rewind};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
@@ -233,9 +234,11 @@ pub(super) fn flow_step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Claim(ClaimDue { owner: a(), max: 3, start: 3, except: Arc::default() })),
         2 => (1_u64..5).prop_map(Step::Wait),
         3 => (few(), select(vec!["a", "b"]), 0_u64..3).prop_map(|(job, name, n)| Step::Signal(signal(job, name, n))),
-        5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![0, 999, 999])).prop_map(
+        5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![None, Some(0), Some(999), Some(999)])).prop_map(
             |(n, name, sources, ms, room)| {
-                Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)))
+                let sources = sources.into_iter().map(|it| MailSource(it.into())).collect();
+                let wait = StepValue::Wait { sources, timeout_ms: ms, room };
+                Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait))
             }
         ),
         5 => (few(), select(vec!["x", "y", "z"]), ties, 1_usize..3, any::<bool>()).prop_map(|(n, name, tie, count, renews_attempts)| {
@@ -288,6 +291,9 @@ pub(super) fn family_step() -> impl Strategy<Value = Step> {
             Step::Continue(Continue { claim: claim(n, 1), run, arguments: run.to_string().into(), unseen: vec!["w0".into()] })
         }),
         1 => few().prop_map(|n| Step::DropCompensations(id(n))),
+        2 => (few(), run(), names()).prop_map(|(n, run, name)| {
+            Step::AddNotes(AddNotes { job: id(n), run, name: name.into(), notes: "[]".into() })
+        }),
         4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(Rewind { job: id(n), run, from: from.into() })),
         4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![FinishedAttempt { claim: claim(n, 1), disposition }]))),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),

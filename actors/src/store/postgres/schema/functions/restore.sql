@@ -34,7 +34,8 @@ BEGIN
         SELECT DISTINCT coalesce(q.queue, 'default'), meshwork.unix_ms() FROM (
             SELECT queue FROM unfinished UNION SELECT queue FROM meshwork.handlers UNION SELECT queue FROM meshwork.handler_defaults
             UNION SELECT 'default'
-        ) q WHERE coalesce(q.queue, 'default') NOT IN ('', ' ') AND EXISTS (SELECT FROM unfinished)
+        ) q WHERE coalesce(q.queue, 'default') NOT IN ('', ' ')
+            AND (EXISTS (SELECT FROM unfinished) OR EXISTS (SELECT FROM meshwork.schedules))
         ON CONFLICT DO NOTHING RETURNING queue
     )
     INSERT INTO meshwork.states AS old (tenant, key, version, record)

@@ -110,7 +110,8 @@ DECLARE
     deadline_ms bigint := CASE WHEN known.seq IS NULL THEN meshwork.after(now_ms, timeout_ms) ELSE known.wake_ms END;
     answer record := meshwork.answer_to(flow, sources, deadline_ms, room);
     arrival text := CASE WHEN answer.ready IS NOT NULL THEN '{"source":' || to_json(answer.ready) || ',"values":[' || answer.payloads || ']}'
-        WHEN deadline_ms <= now_ms THEN 'null' END;
+        WHEN deadline_ms <= now_ms AND room IS NOT NULL THEN 'null' END;
+    is_ready boolean := answer.ready IS NOT NULL OR (deadline_ms <= now_ms) IS TRUE;
 BEGIN
     IF known.seq IS NULL THEN
         INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, wake_ms, awaits, answered_ms) VALUES (
@@ -119,8 +120,8 @@ BEGIN
         ) RETURNING seq INTO known.seq;
     ELSIF arrival IS NOT NULL THEN
         UPDATE meshwork.steps w SET token = flow_token, result = arrival, answered_ms = unix_ms, wake_ms = NULL, awaits = NULL, is_quiet = NULL WHERE w.job = flow AND w.name = step;
-    ELSIF known.token <> flow_token OR known.awaits IS DISTINCT FROM sources OR answer.ready IS NOT NULL THEN
-        known.is_quiet := answer.ready IS NULL AND (known.is_quiet OR known.token <> flow_token);
+    ELSIF known.token <> flow_token OR known.awaits IS DISTINCT FROM sources OR is_ready THEN
+        known.is_quiet := NOT is_ready AND (known.is_quiet OR known.token <> flow_token);
         UPDATE meshwork.steps w SET token = flow_token, awaits = sources, is_quiet = known.is_quiet WHERE w.job = flow AND w.name = step;
         UPDATE meshwork.job_states s SET has_quiet_waits = true WHERE s.id = flow AND s.has_quiet_waits IS NULL AND known.is_quiet;
     END IF;
@@ -131,7 +132,7 @@ BEGIN
         END IF;
     END IF;
     RETURN CASE WHEN arrival IS NOT NULL THEN json_build_object('answered', arrival)
-        WHEN answer.ready IS NULL THEN json_build_object('waiting', deadline_ms - now_ms) ELSE '"too_large"' END;
+        WHEN NOT is_ready THEN json_build_object('waiting', deadline_ms - now_ms) WHEN room IS NULL THEN '"ready"' ELSE '"too_large"' END;
 END $$;
 
 -- Makes a suspended job due if one of its waits has a ready source, unless it is halted. Its row is locked. With
@@ -227,8 +228,9 @@ DECLARE
 BEGIN
     RETURN QUERY SELECT e.is_step, e.name, greatest(e.ms - c.steady_ms + c.unix_ms, 0) FROM (
         SELECT false AS is_step, u.name, a.ms, a.nth FROM unnest(sources) u(name) CROSS JOIN LATERAL (
-            SELECT (array_agg(m.ready_ms ORDER BY m.seq))[1] AS ms, min(m.seq) AS nth FROM meshwork.mail m
+            SELECT (array_agg(coalesce(m.ready_ms, meshwork.steady_ms(m.at_ms)) ORDER BY m.seq))[1] AS ms, min(m.seq) AS nth FROM meshwork.mail m
             WHERE {IS_SIGNAL(u.name)} AND meshwork.is_pending(m) AND m.job::text || m.source = flow::text || u.name
+                AND (m.ready_ms IS NOT NULL OR NOT EXISTS (SELECT FROM meshwork.mail r WHERE r.address = m.address AND r.is_read OFFSET 0))
                 AND NOT EXISTS (SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, flow, u.name, m.id) AND r.is_read OFFSET 0)
             GROUP BY m.id
             UNION ALL SELECT max(m.ready_ms), max(m.seq) FROM meshwork.mail m

@@ -104,6 +104,9 @@ BEGIN
         UPDATE meshwork.job_states s SET
             has_steps = true, awaited = s.awaited OR coalesce(it.tie, flow.held_key) IS NOT NULL,
             attempts = CASE WHEN it.renews_attempts THEN 1 ELSE s.attempts END,
+            crashes = CASE WHEN it.renews_attempts THEN 0 ELSE s.crashes END,
+            lapses = CASE WHEN it.renews_attempts THEN 0 ELSE s.lapses END,
+            strikes = CASE WHEN it.renews_attempts THEN 0 ELSE s.strikes END,
             version = nullif(coalesce(it.version, s.version), 0)
         WHERE s.id = it.job;
     END IF;
