@@ -52,8 +52,7 @@ async fn check(migrate: impl AsyncFn(&str, &str) -> Applied) {
             // Otherwise a migration from version 1 would watch the killed node's lease for a whole term.
             server.ask(&database, "UPDATE meshwork.nodes SET reaped = true");
         }
-        let (url, script) =
-            (server.tcp_url(&database), migration_sql_in_transaction("meshwork"));
+        let (url, script) = (server.tcp_url(&database), migration_sql_in_transaction("meshwork"));
 
         // Check that the script does not commit the tool's transaction: a failure after the script
         // must roll all of it back.

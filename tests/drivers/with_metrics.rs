@@ -17,7 +17,12 @@ fn scrape(yours: &PrometheusHandle, jobs: &Registry) -> Result<String, std::fmt:
 async fn one_scrape_has_the_metrics_of_the_application_the_node_and_the_queues() {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || metrics::counter!("orders_total").increment(3));
-    let mesh = Mesh::builder("a").store(meshwork::Store::memory()).status_socket(None).start().await.unwrap();
+    let mesh = Mesh::builder("a")
+        .store(meshwork::Store::memory())
+        .status_socket(None)
+        .start()
+        .await
+        .unwrap();
     let mut jobs = Registry::default();
     meshwork::metrics::register(&mut jobs, [mesh]);
 

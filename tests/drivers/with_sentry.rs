@@ -57,7 +57,13 @@ async fn sentry_receives_a_count_of_every_dead_job_and_halted_flow() {
     let transport = TestTransport::new();
     let options = sentry::ClientOptions::new().dsn("http://key@127.0.0.1/1");
     let _guard = report_errors(options.transport(transport.clone()));
-    let mesh = Mesh::builder("a").store(Store::memory()).status_socket(None).job(fail).start().await.unwrap();
+    let mesh = Mesh::builder("a")
+        .store(Store::memory())
+        .status_socket(None)
+        .job(fail)
+        .start()
+        .await
+        .unwrap();
     let mut ids = Vec::new();
     for halts in [true, false].repeat(40) {
         ids.push(mesh.enqueue(Enqueue::new(&Reported(halts))).await.unwrap().id().to_string());

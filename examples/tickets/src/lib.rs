@@ -8,7 +8,12 @@ use sqlx::PgPool;
 
 /// Configures a node, for `main` and for the tests.
 pub fn node(store: Store, pool: PgPool) -> MeshBuilder {
-    Mesh::on(store).slots(4).data(pool).job(fulfil).job(AnyError(confirm)).durable_actor::<Concert>()
+    Mesh::on(store)
+        .slots(4)
+        .data(pool)
+        .job(fulfil)
+        .job(AnyError(confirm))
+        .durable_actor::<Concert>()
 }
 
 /// Stores an order and its job in one transaction, so that neither can exist without the other.

@@ -14,6 +14,7 @@ compile_error!(
 pub mod cli;
 #[cfg(feature = "node")]
 pub mod client;
+#[cfg(feature = "node")]
 pub mod defaults;
 #[cfg(feature = "node")]
 pub mod generated;
