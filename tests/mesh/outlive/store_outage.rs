@@ -23,12 +23,15 @@ impl Job for Counted {
     type Output = u32;
 }
 
-/// Counts the start, sleeps, and returns the attempt number.
+/// Fails its first attempt. The second counts the start, sleeps, and returns the attempt number.
 async fn counted(
     Counted { ms }: Counted,
     begun: Data<Arc<AtomicU32>>,
     cx: JobContext,
 ) -> Result<u32, JobError> {
+    if cx.attempt() == 1 {
+        return Err(JobError::retry("not yet"));
+    }
     begun.fetch_add(1, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_millis(ms)).await;
     Ok(cx.attempt())
@@ -45,7 +48,7 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
         .lease_term(Duration::from_secs(1))
         .poll_interval(Duration::from_millis(50))
         .data(begun.clone())
-        .job(counted)
+        .job_with(counted, JobOptions::new().backoff_by(|_| Duration::ZERO))
         .start()
         .await
         .unwrap();
@@ -72,8 +75,8 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     assert_eq!(begun.load(Ordering::Relaxed), at_loss, "no handler begins without a lease");
     other.execute_batch("COMMIT").unwrap();
 
-    // Each job succeeds on attempt 1, because attempts aborted by lease expiry do not count.
-    assert_eq!(values(&mesh, &tickets).await, [1; JOBS as usize]);
+    // Each job succeeds on its last attempt, because attempts aborted by lease expiry do not count.
+    assert_eq!(values(&mesh, &tickets).await, [2; JOBS as usize]);
     let again = begun.load(Ordering::Relaxed) - JOBS;
     println!("{again} of {JOBS} jobs began twice, on {SLOTS} slots");
     assert!(again <= 2 * SLOTS as u32, "{again} began again");

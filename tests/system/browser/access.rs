@@ -50,6 +50,7 @@ async fn viewer_gets_no_buttons_until_signing_in() {
     tab.until("$('#retry') && !$('dialog') && text('#account') == 'Sign out'").await;
     tab.press("#account button").await;
     tab.until("!$('#retry') && $('#sign-in')").await;
+    assert!(tab.errors().iter().all(|it| it.contains("401")));
     tab.close().await;
 }
 
