@@ -113,7 +113,7 @@ async fn check(dir: &ShellDir, db: &str) {
     let admin = meshwork_actors::admin::Admin::new(client.store(), None);
     admin
         .rewind_all(vec![id(1)], meshwork_actors::admin::Rerun::From("quote"), true, |it| {
-            assert!(it.is_err())
+            assert!(it.is_err());
         })
         .await
         .unwrap();
