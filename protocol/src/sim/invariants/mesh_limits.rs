@@ -67,7 +67,7 @@ impl Invariant for MeshConcurrency {
 }
 
 /// Checks that no time window has more job starts than a rate limit and its burst allowance permit.
-/// A start that is undone does not count.
+/// A start that is undone does not count, and neither does the wake of a flow.
 #[derive(Debug, Default)]
 pub(super) struct MeshRates {
     jobs: BTreeMap<JobId, Arc<JobSpec>>,
@@ -94,15 +94,15 @@ impl Invariant for MeshRates {
         self.jobs.extend(applied.inserted().into_iter().map(|job| (job.id, job.clone().into())));
         let runs =
             |it: &Option<ClaimStatus>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
-        for change in
-            applied.changes.iter().filter(|_| matches!(applied.call, SimStoreCall::Unstart(..)))
-        {
+        let table = &world.with_jobs().store.table;
+        let counted = || applied.changes.iter().filter(|it| !table.is_wake(&it.job));
+        for change in counted().filter(|_| matches!(applied.call, SimStoreCall::Unstart(..))) {
             for starts in self.starts.values_mut() {
                 let last = starts.iter().rposition(|(job, _)| *job == change.job);
                 last.filter(|_| runs(&change.before)).map(|at| starts.remove(at));
             }
         }
-        let started = applied.changes.iter().filter(|it| runs(&it.after) && !runs(&it.before));
+        let started = counted().filter(|it| runs(&it.after) && !runs(&it.before));
         for job in started.filter_map(|change| self.jobs.get(&change.job)) {
             for (scope, name, limit) in rules.gates(Names::of(job)) {
                 let Some((rate, per)) = limit.rate else { continue };

@@ -55,6 +55,11 @@ impl JobTable {
         blocked.map(|row| row.spec.id).find(|job| self.unwindings.is_queued_compensation(job))
     }
 
+    /// Returns `true` if the job's next or current attempt resumes a suspended flow.
+    pub(crate) fn is_wake(&self, job: &JobId) -> bool {
+        self.seqs.get(job).is_some_and(|seq| self.rows[seq].is_wake())
+    }
+
     /// Returns `true` if a job has succeeded, and has a signal that its successor should have got.
     pub(crate) fn has_stranded_signal(&self, job: &JobId) -> bool {
         self.seqs.get(job).map(|seq| &self.rows[seq]).is_some_and(|row| {

@@ -153,6 +153,8 @@ CREATE TABLE meshwork.job_states (
     lapses integer NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms bigint,
+    -- Whether the last attempt ended in a snooze or a suspension, and the job has not been restarted since.
+    snoozed boolean,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes integer NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.

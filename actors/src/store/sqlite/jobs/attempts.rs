@@ -55,7 +55,7 @@ pub(crate) const SUCCEED: &str = concat!(
 pub(crate) const RETRY: &str = concat!(
     waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    failing_ms = coalesce(failing_ms, ?6)",
+    failing_ms = coalesce(failing_ms, ?6), snoozed = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -66,7 +66,8 @@ pub(crate) const REASSIGN: &str = concat!(
 );
 pub(crate) const GIVE_UP: &str = concat!(
     waits!(FAILED),
-    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1",
+    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1,
+    snoozed = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -75,7 +76,7 @@ pub(crate) const GIVE_UP: &str = concat!(
 pub(crate) const SNOOZE: &str = concat!(
     waits!(SCHEDULED),
     "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    attempts = attempts - 1, failing_ms = NULL",
+    attempts = attempts - 1, failing_ms = NULL, snoozed = 1",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );

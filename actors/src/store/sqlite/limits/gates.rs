@@ -31,7 +31,8 @@ pub(crate) const HELD_NAMES: &str = sql!("
     FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.state IN (" CLAIMED ", " RUNNING ")");
 pub(crate) const NAMES: &str = sql!("
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms,
+        s.snoozed IS 1 AND s.error IS NULL AND EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq)
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1");
 const BUCKET: &str =
@@ -94,7 +95,8 @@ pub(crate) fn parks(
     Ok(has_wake || admission == InsertAdmission::Parked)
 }
 
-/// Takes a token from each rate limit of `jobs`, which have just started.
+/// Takes a token from each rate limit of `jobs`, which have just started. A flow that wakes takes
+/// none.
 ///
 /// If `undone` is set, the tokens are refunded instead. `undone` holds how long the jobs had been
 /// due when they started.
@@ -108,8 +110,11 @@ pub(crate) fn debit(
     let mut due_ms = tx.now.monotonic_ms;
     for job in jobs {
         read.query_row([job.as_bytes()], |row| {
-            starts.add(&rules, names(row));
-            due_ms = due_ms.min(unsigned(row, 6)?);
+            let is_wake: bool = row.get(7)?;
+            if !is_wake {
+                starts.add(&rules, names(row));
+                due_ms = due_ms.min(unsigned(row, 6)?);
+            }
             Ok(())
         })?;
     }

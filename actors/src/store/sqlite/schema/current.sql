@@ -127,6 +127,8 @@ CREATE TABLE job_states (
     lapses INTEGER NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms INTEGER,
+    -- Set if the last attempt ended in a snooze or a suspension, and the job has not been restarted since.
+    snoozed INTEGER,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes INTEGER NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.

@@ -43,7 +43,8 @@ impl JobTable {
         claimed
     }
 
-    /// Takes a token from each rate limit of `jobs`, which have just started.
+    /// Takes a token from each rate limit of `jobs`, which have just started. A flow that wakes
+    /// takes none.
     ///
     /// If `undone` is set, the tokens are refunded instead. `undone` holds how long the jobs had
     /// been due when they started.
@@ -57,7 +58,8 @@ impl JobTable {
             return;
         }
         let (mut starts, mut due_ms) = (Starts::default(), now.monotonic_ms);
-        for row in jobs.filter_map(|job| self.rows.get(self.seqs.get(&job)?)) {
+        let rows = jobs.filter_map(|job| self.rows.get(self.seqs.get(&job)?));
+        for row in rows.filter(|row| !row.is_wake()) {
             starts.add(&self.gates.rules, Names::of(&row.spec));
             due_ms = due_ms.min(row.due.ms);
         }

@@ -46,6 +46,9 @@ pub(crate) struct TableRow {
     pub(crate) attempts: u32,
     /// The monotonic time of the first failed attempt since the last snooze or manual retry.
     pub(crate) failing_ms: Option<u64>,
+    /// Whether the last attempt ended in a snooze or a suspension, and the job has not been
+    /// restarted since.
+    pub(crate) is_snoozed: bool,
     /// The sequence number of the job's start, which orders running jobs.
     pub(crate) started: u64,
     /// The wall-clock time of the latest start.
@@ -137,6 +140,11 @@ impl TableRow {
             log: run.and_then(|it| it.log.clone()),
         };
         self.errors.push((AttemptError { at_ms, attempt, node, error }, columns));
+    }
+
+    /// Returns `true` if the job's next or current attempt resumes a suspended flow, and is no retry.
+    pub(crate) fn is_wake(&self) -> bool {
+        self.is_snoozed && self.error.is_none() && !self.steps.is_empty()
     }
 
     /// Returns when the handler of the latest attempt began.

@@ -283,6 +283,38 @@ pub(super) async fn undoing_a_start_refunds_at_most_one_rate_limit_token(t: Subj
     }
 }
 
+pub(super) async fn rate_limit_counts_the_start_and_retries_of_a_flow_but_not_its_wakes(
+    t: Subject,
+) {
+    let [a] = register(&t.store, ["a"]).await;
+    let snoozed = || Disposition::Snoozed { delay: Duration::ZERO, reason: "sleeps".into() };
+    let failed = || Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
+    let backoff = || Disposition::GivenUp { delay: Duration::ZERO, error: "no".into() };
+    let dead = || Disposition::Dead("no".into());
+    for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
+        set_limit(&t, target.clone(), Some(Limit::new().rate(8, 3_600 * SECOND))).await;
+        store(&t, [job(base + 1)]).await;
+        // Five attempts take a token: the first, the second, which follows a snooze without a step,
+        // and those after a failure, a step's backoff and an operator's retry.
+        let ends =
+            [snoozed, snoozed, snoozed, failed, snoozed, backoff, snoozed, dead, snoozed, dead];
+        for (nth, end) in ends.into_iter().enumerate() {
+            let [job] = &run(&t, &a, 9).await[..] else { panic!("{target} at {nth}") };
+            if nth == 1 {
+                let step = SaveStep::new(job.claim(), "a", StepValue::Result("0".into()));
+                assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
+            }
+            let ended = FinishedAttempt { claim: job.claim(), disposition: end() };
+            assert_eq!(finish(&t.store, vec![ended]).await, [true]);
+            if nth == 7 {
+                assert!(super::flow_fixtures::retry(&t, base + 1).await);
+            }
+        }
+        store(&t, (2..=9).map(|n| job(base + n))).await;
+        assert_eq!(run(&t, &a, 9).await.len(), 3, "{target}");
+    }
+}
+
 pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {

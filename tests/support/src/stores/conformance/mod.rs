@@ -404,6 +404,7 @@ cases! {
         lowering_a_rate_limit_does_not_refill_its_token_bucket,
         setting_a_new_limit_revokes_the_claims_of_matching_jobs_that_have_not_started,
         undoing_a_start_refunds_at_most_one_rate_limit_token,
+        rate_limit_counts_the_start_and_retries_of_a_flow_but_not_its_wakes,
         refunded_rate_limit_token_goes_to_a_waiting_job,
         tenant_at_its_limit_does_not_block_other_tenants_that_use_the_same_limit_key,
         free_permit_goes_to_the_next_job_in_line_even_if_only_another_node_can_run_it,

@@ -4,7 +4,8 @@
 ALTER TABLE meshwork.job_states DROP COLUMN needs_4, DROP COLUMN is_declared;
 ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
-ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer;
+ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
+    ADD COLUMN snoozed boolean;
 CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 

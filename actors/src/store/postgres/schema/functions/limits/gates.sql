@@ -201,8 +201,8 @@ BEGIN
     ));
 END $$;
 
--- Takes a token for each job that the caller has started with a stamp in `stamps`, except for the jobs in `debited`.
--- Then deletes more full buckets than it can have added.
+-- Takes a token for each job that the caller has started with a stamp in `stamps`, except for flows that wake and the
+-- jobs in `debited`. Then deletes more full buckets than it can have added.
 CREATE OR REPLACE FUNCTION meshwork.debit(me meshwork.caller, stamps int8range, debited uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     now_us bigint := 1000 * meshwork.steady_ms(meshwork.unix_ms());
@@ -213,6 +213,7 @@ BEGIN
         SELECT v.scope, v.name, sum(s.starts) AS starts FROM (
             SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM meshwork.job_states s
             WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
+                AND NOT {WAKES}
             GROUP BY 1, 2, 3, 4
         ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
@@ -236,7 +237,7 @@ BEGIN
         FROM ROWS FROM (jsonb_to_recordset(released) AS (id uuid, due_for_ms bigint)) WITH ORDINALITY u
         JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
         CROSS JOIN meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
-        WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL GROUP BY 1, 2
+        WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL AND NOT {WAKES} GROUP BY 1, 2
     ),
     -- Parked jobs would otherwise wait for the token that was next.
     woken AS (
