@@ -71,6 +71,34 @@ async fn approval_reminds_once_and_then_rejects() {
 }
 
 #[test_macros::actix]
+async fn late_approval_does_not_answer_the_next_request() {
+    let (test, log) = start().await;
+    let agent = begin(&test, Agent(vec![1, 2])).await;
+    pass(&test, DAY).await;
+    let asked = log.take();
+    for (nth, paid) in [(0, &[][..]), (1, &["/payments 2"])] {
+        let request = asked[nth].split_once("? ").unwrap().1.into();
+        test.mesh().signal(SendSignal::new(&agent, &Approved { request })).await.unwrap();
+        pass(&test, MINUTE).await;
+        assert_eq!(log.take(), paid);
+    }
+    assert_eq!(test.outcome(&agent).await, Some(Outcome::Succeeded(())));
+}
+
+#[test_macros::actix]
+async fn session_outlasts_the_limit_on_steps() {
+    let log = Log::default();
+    let test = TestMesh::start(node(&log)).await.unwrap();
+    for _ in 0..600 {
+        say(test.mesh(), "ada", "Hello?").await.unwrap();
+    }
+    pass(&test, Duration::ZERO).await;
+    let answers = log.take();
+    assert_eq!(answers.len(), 600);
+    assert_eq!(answers.iter().filter(|it| *it == "/answers 21").count(), 3, "three runs");
+}
+
+#[test_macros::actix]
 async fn polling_uses_no_attempts_but_gives_up_at_its_time_limit() {
     let (test, log) = start().await;
     let export = begin(&test, Export(1)).await;

@@ -31,6 +31,7 @@ types! {
     Job CancelFlight(u64) -> ();
     Job Expense(u64) -> bool;
     Signal Decision(bool);
+    Job Agent(Vec<u64>) -> ();
     Job Export(u64) -> ();
     Job Trial(SystemTime) -> ();
     Signal Moved(SystemTime);
@@ -41,6 +42,22 @@ types! {
     Job Release(u64) -> ();
     Job Deploy(u64) -> ();
     Job Order(u64) -> ();
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Approved {
+    pub(super) request: String,
+}
+
+impl Signal for Approved {
+    const NAME: &'static str = "Approved";
+}
+
+/// Logs the request, which the approver sends back.
+async fn ask(step: &StepContext, payment: u64) -> Result<String, JobError> {
+    let request = step.idempotency_key();
+    step.data::<Log>()?.add(&format!("may I pay {payment}? {request}"));
+    Ok(request)
 }
 
 /// Simulates a request to another service, and returns the number of requests so far with this
@@ -87,6 +104,7 @@ pub(super) fn node(log: &Log) -> MeshBuilder {
     node.job(trip)
         .job(cancel_flight)
         .job(expense)
+        .job(agent)
         .job(export)
         .job(trial)
         .job(album)
@@ -126,6 +144,28 @@ async fn expense(Expense(id): Expense, cx: FlowContext) -> Result<bool, JobError
     Ok(false)
 }
 
+// Recipe: requests
+async fn agent(Agent(payments): Agent, cx: FlowContext) -> Result<(), JobError> {
+    for id in payments {
+        let request = cx.step(format!("ask {id}"), async move |step| ask(&step, id).await).await?;
+        let approval = async {
+            for nth in 0.. {
+                let reply = cx.receive::<Approved>(format!("reply {id} {nth}"), 2 * DAY).await?;
+                if reply.is_some_and(|it| it.request == request) {
+                    break;
+                }
+            }
+            Ok::<_, JobError>(())
+        };
+        tokio::select! {
+            approved = approval => approved?,
+            _ = cx.sleep(format!("patience {id}"), DAY) => continue,
+        }
+        cx.step(format!("pay {id}"), async move |step| post(&step, "/payments", id).await).await?;
+    }
+    Ok(())
+}
+
 // Recipe: polling
 async fn export(Export(id): Export, cx: FlowContext) -> Result<(), JobError> {
     cx.step("start", async move |step| post(&step, "/exports", id).await).await?;
@@ -160,12 +200,19 @@ async fn album(Album(photos): Album, cx: FlowContext) -> Result<u64, JobError> {
 
 // Recipe: session
 async fn chat(Chat(mut history): Chat, cx: FlowContext) -> Result<(), JobError> {
-    let Some(Message(question)) = cx.receive("question", 30 * MINUTE).await? else {
-        return Ok(());
-    };
-    history.push(question);
-    let prompt = history.clone();
-    history.push(cx.step("answer", async move |step| answer(&step, &prompt).await).await?);
+    for turn in 0.. {
+        let question = cx.receive(format!("question {turn}"), 30 * MINUTE).await?;
+        let Some(Message(question)) = question else { return Ok(()) };
+        history.push(question);
+        let prompt = history.clone();
+        let reply =
+            cx.step(format!("answer {turn}"), async move |step| answer(&step, &prompt).await);
+        history.push(reply.await?);
+        if cx.should_continue() {
+            break;
+        }
+    }
+    history.drain(..history.len().saturating_sub(20));
     cx.continue_with(&Chat(history)).await
 }
 
