@@ -241,6 +241,7 @@ pub use handlers::options::JobOptions;
 #[cfg(feature = "postgres-no-provider")]
 pub use handlers::transaction::PgTransaction;
 pub use jobs::calls::CallError;
+pub use jobs::failure::Failure;
 pub use jobs::outcome::{JobFailed, Outcome};
 pub use meshwork_actors::jobs::messages::OutcomeError;
 pub use meshwork_actors::request::batch::{Batch, Tickets};

@@ -35,6 +35,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod effects;
+pub(crate) mod failure;
 pub(crate) mod follow;
 pub(crate) mod outcome;
 
@@ -54,5 +55,6 @@ pub use meshwork_protocol::store::jobs::identity::IdTaken;
 pub use self::follow::JobUpdate;
 #[doc(no_inline)]
 pub use crate::{
-    Batch, Enqueue, EnqueueError, Job, JobFailed, JobId, Outcome, OutcomeError, Ticket, Tickets,
+    Batch, Enqueue, EnqueueError, Failure, Job, JobFailed, JobId, Outcome, OutcomeError, Ticket,
+    Tickets,
 };

@@ -14,6 +14,7 @@ mod durable_calls;
 mod durable_stalls;
 mod embed;
 mod examples;
+mod failures;
 mod fair_actor;
 mod fixtures;
 mod flows;

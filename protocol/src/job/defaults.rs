@@ -4,18 +4,20 @@
 use super::retries::UNCOUNTED;
 use crate::id::QueueName;
 
-/// The queue and the maximum number of attempts that a handler was registered with.
+/// The options of a registered handler that the store needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandlerDefaults {
     /// The queue, with `None` for the default queue.
     pub queue: Option<QueueName>,
     /// The maximum number of attempts, at least 1, or [`UNCOUNTED`].
     pub max_attempts: u32,
+    /// Whether the handler has a [failure handler](crate::store::jobs::failures).
+    pub has_failure_handler: bool,
 }
 
 impl Default for HandlerDefaults {
     fn default() -> Self {
-        Self { queue: None, max_attempts: UNCOUNTED }
+        Self { queue: None, max_attempts: UNCOUNTED, has_failure_handler: false }
     }
 }
 

@@ -19,6 +19,7 @@ use crate::store::StepRecord;
 use crate::store::flows::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::search::before_quotes;
 use crate::store::jobs::attempts::AttemptRecord;
+use crate::store::jobs::failures::failed_handler;
 
 /// The handler of each known child of a flow, by the step that started it.
 pub type ChildHandlers = IndexMap<MailSource, Vec<HandlerName>>;
@@ -208,10 +209,28 @@ impl Redactor<'_> {
             self.has_hidden = true;
             return hidden_json();
         };
-        self.has_hidden |= self.rules.edit(owner, part, &mut value);
+        self.edit(&mut value, owner, part);
         // Serialize even an unchanged value. The original may have duplicate keys, and the rules
         // saw only the last value of each key.
         value.to_string()
+    }
+
+    /// Applies the rules. The data that a failure handler has from a dead job is first redacted by
+    /// the rules for that job.
+    fn edit(&mut self, value: &mut Value, owner: Option<&str>, part: DataKind) {
+        match (owner.and_then(failed_handler), part) {
+            (Some(failed), DataKind::Arguments) => {
+                if let Some(Value::String(error)) = value.get_mut("error") {
+                    self.error(error);
+                }
+                if let Some(job) = value.get_mut("job") {
+                    self.edit(job, Some(failed), part);
+                }
+            }
+            (Some(failed), DataKind::Metadata) => self.edit(value, Some(failed), part),
+            _ => {}
+        }
+        self.has_hidden |= self.rules.edit(owner, part, value);
     }
 }
 
@@ -288,6 +307,24 @@ mod tests {
             redactor(rules).steps(&mut steps, "parent", &children);
             assert_eq!(steps[0].result, Some(answer(expected)));
         }
+    }
+
+    #[test]
+    fn report_of_a_death_is_redacted_like_the_dead_job() {
+        let mut rules = Redaction::default();
+        rules.add(|owner, _, value| {
+            if owner == "secret" {
+                *value = Value::Null;
+            }
+        });
+        let mut error = crate::job::encoding::FatalMistake::panic("pin 1");
+        let report = serde_json::json!({ "error": error, "job": { "pin": 1 } }).to_string();
+        redactor(&rules).error(&mut error);
+        assert!(!error.contains("pin"), "{error}");
+        let shown = |json, part| redactor(&rules).rewritten(json, Some("secret#failure"), part);
+        let expected = serde_json::json!({ "error": error, "job": null }).to_string();
+        assert_eq!(shown(&report, DataKind::Arguments), expected);
+        assert_eq!(shown(r#"{"pin":"1"}"#, DataKind::Metadata), "null");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Collects the handlers that were registered with the builder, and validates them at startup.
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use meshwork_protocol::job::handlers::HandlerSet;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
+use meshwork_protocol::store::jobs::failures::failed_handler;
 
 use crate::flows::context::FLOW;
 use crate::flows::engine::attempt;
@@ -111,6 +112,28 @@ impl Registrations {
         Ok(())
     }
 
+    /// Returns the names of the handlers that have a failure handler, here or elsewhere.
+    fn with_failure_handlers(&self) -> Result<HashSet<String>, StartError> {
+        let names = || self.here.iter().map(|it| &it.name).chain(&self.elsewhere);
+        let mut handlers = HashSet::new();
+        for (name, failed) in names().filter_map(|name| Some((name, failed_handler(name)?))) {
+            let problem = if matches!(self.groups.get(failed), Some(HandlerGroup::Actor(..))) {
+                "a message to an actor cannot have a failure handler; handle the error in its sender"
+                    .into()
+            } else if !names().any(|it| it == failed) {
+                format!(
+                    "this failure handler is for `{failed}`, which is not registered; register both on \
+                     each node that runs either, with job_elsewhere for the one that the node does not run"
+                )
+            } else {
+                handlers.insert(failed.to_owned());
+                continue;
+            };
+            return Err(StartError::Registration { name: name.clone(), problem });
+        }
+        Ok(handlers)
+    }
+
     pub(crate) fn add_grouped(&mut self, job: HandlerRegistration, group: HandlerGroup) {
         self.groups.insert(job.name.clone(), group);
         self.here.push(job);
@@ -142,6 +165,7 @@ impl Registrations {
         data: &HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
         slots: usize,
     ) -> Result<RegisteredHandlers, StartError> {
+        let with_failure_handlers = self.with_failure_handlers()?;
         let mut handlers = Handlers::new();
         let mut defaults = BTreeMap::new();
         let mut limits = BTreeMap::new();
@@ -191,8 +215,12 @@ impl Registrations {
             // Ignore an invalid queue name here. It makes each typed enqueue fail, but jobs
             // enqueued elsewhere can still run.
             let queue = QueueName::new(job.queue).ok().filter(|_| job.queue != QueueName::DEFAULT);
-            defaults
-                .insert(handler.clone(), HandlerDefaults { queue, max_attempts: job.max_attempts });
+            let has_failure_handler = with_failure_handlers.contains(&job.name);
+            let max_attempts = job.max_attempts;
+            defaults.insert(
+                handler.clone(),
+                HandlerDefaults { queue, max_attempts, has_failure_handler },
+            );
             let wrong = |error| StartError::HandlerLimits { name: name(), error };
             job.limits.check().map_err(wrong)?;
             if job.limits != Limits::default() {

@@ -8,11 +8,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meshwork::admin::{JobRow, JobState};
+use meshwork::admin::{JobQuery, JobRow, JobState};
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork::{
-    Chunk, DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, Signal,
+    Chunk, DurableActor, DurableContext, Failure, Handles, JobId, MeshBuilder, SendSignal, Signal,
     SignalError, Tenant,
 };
 use serde::{Deserialize, Serialize};
@@ -72,6 +72,7 @@ pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
     let echo =
         async |jobs: Chunk<Number>| Ok(jobs.iter().map(|(number, _)| Ok(number.0)).collect());
     node.job_with(flow, options.clone())
+        .job_with(async |_: Failure<Flow>| Ok(()), options.clone())
         .job_chunked(echo, options.clone())
         .actor_with::<Book, Entry>(options)
 }
@@ -172,13 +173,35 @@ async fn rewind(front: &Mesh, flow: JobId) {
     }
 }
 
+/// Returns the flow that each job of the failure handler reports.
+async fn reported(front: &Mesh) -> Vec<JobId> {
+    let (mut query, mut cursor, mut flows) = (JobQuery::default(), None, Vec::new());
+    query.handler = Failure::<Flow>::NAME.parse().ok();
+    loop {
+        let page = front.search(&query, cursor, 100).await.unwrap();
+        for job in page.jobs {
+            let arguments = front.job_details(job.id).await.unwrap().unwrap().arguments;
+            flows.push(serde_json::from_str::<Failure<Flow>>(&arguments).unwrap().id);
+        }
+        cursor = page.next;
+        if cursor.is_none() {
+            return flows;
+        }
+    }
+}
+
 /// Describes the first finished flow whose recorded effects do not match its outcome.
 pub(crate) async fn find_wrong(front: &Mesh, rows: &[JobRow]) -> Option<String> {
     let read = async |key| {
         front.actor_state::<Book>(&Tenant::default_tenant(), key).await.unwrap().unwrap_or_default()
     };
     let (book, calls) = (read("all").await, [read("calls").await, read("direct").await]);
+    let reported = reported(front).await;
     for row in rows {
+        let reports = reported.iter().filter(|it| **it == row.id).count();
+        if reports != usize::from(row.state == JobState::Dead) {
+            return Some(format!("{reports} reports of {row:?}"));
+        }
         for calls in &calls {
             let calls = calls.0.iter().filter(|it| it.0 == row.id).count();
             if calls > 1 || (calls == 0 && row.state == JobState::Succeeded) {

@@ -27,7 +27,7 @@
 //! - In jobs with steps, no finished step ran again, and each transactional step took effect exactly
 //!   once. A separate test kills a node at each point inside and between the steps.
 //! - Each flow received its signals once and in order, changed a durable actor once, and was undone once
-//!   unless it succeeded.
+//!   unless it succeeded. Each dead flow was reported once to its failure handler.
 //! - A session and its successors received each message once and in order.
 //!
 //! `MESHWORK_TORTURE_S` sets the duration of each part on each database (5 s by default). The

@@ -14,6 +14,7 @@ use crate::sim::world::{Invariant, World};
 use crate::store::actors::state::StateKey;
 use crate::store::flows::mailbox::ChildKind;
 use crate::store::flows::successors::successor_id;
+use crate::store::jobs::failures::failure_id;
 use crate::store::{ClaimStatus, LeaseRow};
 
 #[derive(Debug)]
@@ -34,7 +35,7 @@ impl Invariant for NoStaleWrite {
             let Some(after) = after else { return Err(format!("{job} is gone")) };
             let allowed = match before {
                 _ if follows_parent(world, applied, change) => true,
-                None if is_successor(applied, *job) => true,
+                None if is_successor(applied, *job) || is_report(applied, *job) => true,
                 None => is_insert(applied, job, after, floor),
                 Some(before) if expires(world, applied, job, before) => {
                     after.state == JobState::Cancelled && after.token == before.token
@@ -64,6 +65,16 @@ fn is_successor(applied: &Applied, job: JobId) -> bool {
     applied.changes.iter().any(|flow| {
         flow.after.as_ref().is_some_and(|it| it.state == JobState::Succeeded)
             && successor_id(flow.job, job.unix_ms()) == job
+    })
+}
+
+/// Returns `true` if `job` reports a job that has died or expired in this request.
+fn is_report(applied: &Applied, job: JobId) -> bool {
+    applied.changes.iter().any(|dead| {
+        dead.after.as_ref().is_some_and(|it| {
+            matches!(it.state, JobState::Dead | JobState::Cancelled)
+                && failure_id(dead.job, it.token, job.unix_ms()) == job
+        })
     })
 }
 

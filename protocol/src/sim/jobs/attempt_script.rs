@@ -52,8 +52,11 @@ impl AttemptScript {
     }
 
     /// Decodes the duration and behaviour of an attempt from a job's arguments. `attempt` starts at
-    /// 1.
+    /// 1. The job of a failure handler has no script, and succeeds.
     pub(super) fn of(arguments: &str, attempt: u32) -> (Duration, AttemptAction) {
+        if arguments.starts_with('{') {
+            return (Duration::from_millis(20), AttemptAction::Succeed);
+        }
         let text = arguments.trim().trim_matches('"');
         let attempts: Vec<&str> = text.split_whitespace().collect();
         let nth = usize::try_from(attempt).unwrap_or(usize::MAX).clamp(1, attempts.len()) - 1;

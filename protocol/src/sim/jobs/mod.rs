@@ -56,6 +56,7 @@ use crate::dispatch::steal::{self, RateLimit, StealConfig, Thief};
 use crate::fair::Sharing;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::HandlerRetries;
+use crate::job::defaults::HandlerDefaults;
 use crate::job::handlers::HandlerSet;
 use crate::job::{JobSpec, RetryPolicy};
 use crate::machine::Machine;
@@ -144,7 +145,9 @@ pub struct Jobs {
 /// Returns the handlers of `kinds`, restricted to `queues`.
 pub(super) fn handlers_of(kinds: &[JobKind], queues: &QueueSet) -> HandlerSet {
     let handlers = HandlerSet::new(kinds.iter().map(|kind| kind.handler()));
-    handlers.expect("a few handlers").in_queues(queues.clone())
+    let reported = HandlerDefaults { has_failure_handler: true, ..HandlerDefaults::default() };
+    let defaults = [(JobKind::Reported.handler(), reported)].into();
+    handlers.expect("a few handlers").in_queues(queues.clone()).with_defaults(defaults)
 }
 
 /// A kind of job. Each has a handler of its own, and every node accepts every kind.
@@ -160,12 +163,23 @@ pub enum JobKind {
     Message,
     /// Like `Message`, but with a different handler.
     OtherMessage,
+    /// Like `New`, but has a failure handler.
+    Reported,
+    /// The failure handler of `Reported`.
+    Report,
 }
 
 impl JobKind {
     /// All kinds.
-    pub const ALL: [Self; 5] =
-        [Self::Common, Self::Rare, Self::New, Self::Message, Self::OtherMessage];
+    pub const ALL: [Self; 7] = [
+        Self::Common,
+        Self::Rare,
+        Self::New,
+        Self::Message,
+        Self::OtherMessage,
+        Self::Reported,
+        Self::Report,
+    ];
 
     /// The kinds that an actor host runs.
     pub const MESSAGES: [Self; 2] = [Self::Message, Self::OtherMessage];
@@ -178,6 +192,8 @@ impl JobKind {
             Self::New => "new",
             Self::Message => "message",
             Self::OtherMessage => "other-message",
+            Self::Reported => "reported",
+            Self::Report => "reported#failure",
         };
         HandlerName::new(name).expect("a valid name")
     }

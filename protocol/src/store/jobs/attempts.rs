@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::id::{NodeId, Owner};
+use crate::id::{JobId, NodeId, Owner};
 use crate::job::progress::Progress;
 use crate::job::{Claim, Disposition, JobState};
 use crate::store::request::Request;
@@ -148,6 +148,15 @@ pub struct Finish {
 }
 
 impl Finish {
+    /// Returns the jobs that this request has made dead. `finished` is its response.
+    pub fn deaths(&self, finished: &[bool]) -> impl Iterator<Item = JobId> {
+        let ended = self.ended.iter().zip(finished).filter(|(_, is_finished)| **is_finished);
+        ended.filter_map(|(it, _)| {
+            matches!(it.disposition, Disposition::Dead(_) | Disposition::Interrupted(_))
+                .then_some(it.claim.job)
+        })
+    }
+
     /// Creates a request that changes no affinity.
     pub fn new(ended: Vec<FinishedAttempt>) -> Self {
         Self { ended, reassigned: Vec::new(), runs: Vec::new() }

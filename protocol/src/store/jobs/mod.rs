@@ -7,6 +7,7 @@ pub mod cancel;
 pub mod claims;
 pub mod debounce;
 pub mod defaults;
+pub mod failures;
 pub mod identity;
 pub mod insert;
 pub mod lookup;

@@ -12,6 +12,7 @@ mod debounce;
 mod deploys;
 mod digests;
 mod failover;
+mod failures;
 mod flows;
 mod jobs;
 mod jobs_common;

@@ -221,7 +221,11 @@ pub fn assert_error((text, part): &(String, &str), error: &str) {
 
 /// Asserts that a job from `enqueue` gets its handler's queue and attempts unless it names its own.
 pub async fn assert_defaults(store: &StoreHandle, enqueue: impl AsyncFn(&str)) {
-    let defaults = HandlerDefaults { queue: Some("mail".parse().unwrap()), max_attempts: 9 };
+    let defaults = HandlerDefaults {
+        queue: Some("mail".parse().unwrap()),
+        max_attempts: 9,
+        ..HandlerDefaults::default()
+    };
     let register = Register {
         node: node("a"),
         at_least: Generation(1),

@@ -158,11 +158,12 @@ async fn register(
         query!(NOTE_QUEUES, digest, request.handlers.queues()),
         query!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp, term_ms),
         query!(
-            "SELECT meshwork.record_defaults($1, $2, $3, $4)",
+            "SELECT meshwork.record_defaults($1, $2, $3, $4, $5)",
             seq,
             &*handlers,
             queues,
-            attempts
+            attempts,
+            defaults.iter().map(|it| it.has_failure_handler).collect::<Vec<_>>()
         ),
     ])
     .await?;

@@ -1,5 +1,6 @@
 //! Releases the jobs of a generation that has ended, as [`CrashRule`] decides.
 
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::Reaped;
 use meshwork_protocol::store::jobs::attempts::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::nodes::recovery::{
@@ -152,6 +153,11 @@ pub(crate) async fn orphan(
         query!(NOTE_STRIKES, node, strikes.encode()),
     ])
     .await?;
+    let dead = ids.iter().zip(&orphans).filter(|(_, it)| it.state == JobState::Dead);
+    let dead: Vec<Uuid> = dead.map(|(id, _)| uuid(id)).collect();
+    if !dead.is_empty() {
+        conn.run([query!("SELECT meshwork.report_deaths($1)", dead)]).await?;
+    }
     if !followed.is_empty() {
         conn.run([leave_unsettled(followed)]).await?;
     }

@@ -47,6 +47,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
 
         "RESTORE_KEY" => &store::restore::RESTORE_KEY,
 
+        "FAILURE_SUFFIX" => &store::jobs::failures::FAILURE_SUFFIX,
+        "FAILURE_ORIGIN" => &store::jobs::failures::FAILURE_ORIGIN,
+        "EXPIRED_ERROR" => &store::jobs::failures::EXPIRED_ERROR,
+
         // The `max_attempts` of a job that is retried for a time.
         "UNCOUNTED" => &meshwork_protocol::job::retries::UNCOUNTED,
 

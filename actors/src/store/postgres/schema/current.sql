@@ -364,6 +364,8 @@ CREATE TABLE meshwork.handler_defaults (
 
     queue text COLLATE "C" NOT NULL,
     max_attempts bigint NOT NULL,
+    -- Whether each death of the handler's jobs enqueues a job for the handler `NAME#failure`.
+    has_failure_handler boolean NOT NULL DEFAULT false,
     PRIMARY KEY (handler, nth, node)
 );
 

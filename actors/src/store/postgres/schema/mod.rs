@@ -65,6 +65,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/flows/serializable_signals.sql"),
         include_str!("functions/flows/successors.sql"),
         include_str!("functions/flows/family.sql"),
+        include_str!("functions/jobs/failures.sql"),
         include_str!("functions/flows/compensation.sql"),
         include_str!("functions/flows/runs.sql"),
         include_str!("functions/jobs/serial_chunks.sql"),

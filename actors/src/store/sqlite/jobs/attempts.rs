@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Disposition;
 use meshwork_protocol::store::flows::signals::Receiver;
 use meshwork_protocol::store::jobs::attempts::{ATTEMPT_ERRORS_MAX, AttemptDetails};
@@ -9,7 +10,8 @@ use meshwork_protocol::store::{Finish, FinishedAttempt, NoteProgress, Start, Uns
 use meshwork_protocol::time::micros;
 use rusqlite::{OptionalExtension, ToSql};
 
-use super::settle::may_have_ended;
+use super::failures::report_deaths;
+use super::settle::{SEQ, may_have_ended};
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::flows::mailbox;
@@ -229,6 +231,10 @@ impl Operation for Finish {
                 Ok(changed == 1)
             });
         let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
+        let seq = |job: JobId| {
+            tx.connection.prepare_cached(SEQ)?.query_row([job.as_bytes()], |row| row.get(0))
+        };
+        report_deaths(tx, self.deaths(&finished).map(seq).collect::<rusqlite::Result<_>>()?)?;
         // Only the jobs that this request changed are settled. Otherwise a repeated request would
         // cancel children that were retried after the first request.
         let changed = self.ended.iter().zip(&finished).filter(|(_, is_changed)| **is_changed);

@@ -31,15 +31,15 @@ macro_rules! inheriting {
 }
 
 const NEWEST: &str = concat!(
-    "SELECT queue, max_attempts FROM handler_defaults d WHERE handler = ?1 AND (NOT ?2 OR ",
+    "SELECT queue, max_attempts, has_failure_handler FROM handler_defaults d WHERE handler = ?1 AND (NOT ?2 OR ",
     is_live!(),
     ") ORDER BY nth DESC LIMIT 1"
 );
 const FORGET: &str =
     concat!("DELETE FROM handler_defaults AS d WHERE handler = ?1 AND NOT ", is_live!());
 const RECORD: &str = "
-    INSERT INTO handler_defaults (handler, nth, node, generation, queue, max_attempts)
-    SELECT ?1, coalesce(max(nth), 0) + 1, ?2, ?3, ?4, ?5 FROM handler_defaults WHERE handler = ?1";
+    INSERT INTO handler_defaults (handler, nth, node, generation, queue, max_attempts, has_failure_handler)
+    SELECT ?1, coalesce(max(nth), 0) + 1, ?2, ?3, ?4, ?5, ?6 FROM handler_defaults WHERE handler = ?1";
 const AWAIT: &str =
     "UPDATE job_states SET inherits = ?2 WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 const ANY: &str = concat!("SELECT EXISTS ", inheriting!());
@@ -56,12 +56,19 @@ const CLEAR: &str = concat!("UPDATE job_states SET inherits = NULL WHERE seq IN 
 const QUEUE: u8 = 1;
 const ATTEMPTS: u8 = 2;
 
-fn defaults_of(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<Option<HandlerDefaults>> {
+pub(super) fn defaults_of(
+    tx: &Tx<'_>,
+    handler: &HandlerName,
+) -> rusqlite::Result<Option<HandlerDefaults>> {
     let mut newest = tx.connection.prepare_cached(NEWEST)?;
     let mut read = |must_be_live: bool| {
         let found = newest.query_row((handler.as_str(), must_be_live), |row| {
             let queue = unless_default(name(row, 0, QueueName::new)?);
-            Ok(HandlerDefaults { queue, max_attempts: row.get(1)? })
+            Ok(HandlerDefaults {
+                queue,
+                max_attempts: row.get(1)?,
+                has_failure_handler: row.get(2)?,
+            })
         });
         found.optional()
     };
@@ -99,11 +106,14 @@ pub(crate) fn record_defaults(
     handlers: &HandlerSet,
 ) -> rusqlite::Result<()> {
     let prepare = |sql| tx.connection.prepare_cached(sql);
-    for (handler, HandlerDefaults { queue, max_attempts }) in handlers.defaults() {
+    for (handler, HandlerDefaults { queue, max_attempts, has_failure_handler }) in
+        handlers.defaults()
+    {
         let name = handler.as_str();
         let queue_name = queue_name(queue.as_ref());
         prepare(FORGET)?.execute([name])?;
-        prepare(RECORD)?.execute((name, node, number(generation.0), queue_name, max_attempts))?;
+        let row = (name, node, number(generation.0), queue_name, max_attempts, has_failure_handler);
+        prepare(RECORD)?.execute(row)?;
         let any = |bits: u8| prepare(ANY)?.query_row((name, bits), |row| row.get::<_, bool>(0));
         if !any(QUEUE | ATTEMPTS)? {
             continue;

@@ -3,6 +3,7 @@
 use meshwork_protocol::store::bounds::{EXPIRE_MAX, SETTLE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 
+use super::failures::report_deaths;
 use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
@@ -38,13 +39,20 @@ pub(crate) fn expire(tx: &Tx<'_>) -> rusqlite::Result<()> {
     }
     let mut told = tx.connection.prepare_cached("DELETE FROM untold WHERE seq = ?1")?;
     untold.iter().try_for_each(|seq| told.execute([seq]).map(drop))?;
-    rows.iter().try_for_each(|seq| expire_if_late(tx, *seq).map(drop))?;
+    expire_if_late(tx, &rows)?;
     rows_may_have_ended(tx, rows.into_iter().chain(untold))
 }
 
-/// Cancels a job if it is past its expiry. Returns `true` if the job was cancelled, in which case
-/// the caller has to settle the job.
-pub(crate) fn expire_if_late(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
-    let of = (seq, number(tx.present.unix_ms), number(tx.present.monotonic_ms));
-    Ok(tx.connection.prepare_cached(EXPIRE)?.execute(of)? == 1)
+/// Cancels those of the jobs that are past their expiry. Returns `true` if any was cancelled, in
+/// which case the caller has to settle the jobs.
+pub(crate) fn expire_if_late(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<bool> {
+    let (unix_ms, monotonic_ms) = (number(tx.present.unix_ms), number(tx.present.monotonic_ms));
+    let mut expired = Vec::new();
+    for &seq in seqs {
+        if tx.connection.prepare_cached(EXPIRE)?.execute((seq, unix_ms, monotonic_ms))? == 1 {
+            expired.push(seq);
+        }
+    }
+    let is_any = !expired.is_empty();
+    report_deaths(tx, expired).map(|()| is_any)
 }

@@ -236,7 +236,7 @@ fn unique_conflict(
     let mut holder = tx.connection.prepare_cached(HOLDER)?;
     let holder = holder.query_row((handler, spec.tenant.as_str(), key), |row| row.try_into());
     let Some((id, seq, may_expire)) = holder.optional()? else { return Ok(None) };
-    if may_expire && expire_if_late(tx, seq)? {
+    if may_expire && expire_if_late(tx, &[seq])? {
         return rows_may_have_ended(tx, [seq]).map(|()| None);
     }
     Ok(Some(Inserted::Another(JobId::from_bytes(id))))

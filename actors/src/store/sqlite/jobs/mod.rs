@@ -15,6 +15,7 @@ pub(super) mod defaults;
 pub(super) mod due;
 pub(super) mod duplicates;
 pub(super) mod expiry;
+pub(super) mod failures;
 pub(super) mod inbox;
 pub(super) mod inbox_drain;
 pub(super) mod insert;

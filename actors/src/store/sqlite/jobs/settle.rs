@@ -23,7 +23,7 @@ use crate::store::sqlite::flows::family;
 pub(crate) const ANY_BEHIND: &str = sql!("
     SELECT due_by FROM job_states INDEXED BY behind
     WHERE state = " SCHEDULED " AND due_by >= 2 ORDER BY due_by DESC LIMIT 1");
-const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
+pub(super) const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 
 /// Releases the jobs that wait for any of `jobs`. Entries of `jobs` that are unfinished have no
 /// effect.

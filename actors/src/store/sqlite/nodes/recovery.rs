@@ -11,6 +11,7 @@ use rusqlite::params;
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::attempts::note_error;
+use crate::store::sqlite::jobs::failures::report_deaths;
 use crate::store::sqlite::jobs::settle::rows_may_have_ended;
 
 pub(crate) const HELD: &str = sql!("
@@ -66,10 +67,12 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
     let (row_ids, held): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     let seqs: Vec<i64> = row_ids.iter().map(|(seq, _)| *seq).collect();
     let (mut reaped, mut new_strikes) = (Reaped::default(), Strikes::default());
+    let mut dead = Vec::new();
     let mut requeue = tx.connection.prepare_cached(REQUEUE)?;
     for ((seq, id), orphaned) in row_ids.into_iter().zip(tx.crash_rule.orphan(end, slots, &held)) {
         reaped.add(id, &orphaned);
         new_strikes.add(id, &orphaned);
+        dead.extend((orphaned.state == JobState::Dead).then_some(seq));
         let cause = orphaned.cause().map_or(0, |cause| cause as u8);
         let due = tx.now.after(orphaned.delay_ms());
         let Orphaned {
@@ -100,6 +103,7 @@ pub(super) fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<
     tx.connection
         .prepare_cached("UPDATE nodes SET struck = ?2 WHERE seq = ?1")?
         .execute((node, new_strikes.encode()))?;
+    report_deaths(tx, dead)?;
     rows_may_have_ended(tx, seqs)?;
     Ok(reaped)
 }

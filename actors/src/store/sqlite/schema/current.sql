@@ -329,6 +329,8 @@ CREATE TABLE handler_defaults (
 
     queue TEXT NOT NULL,
     max_attempts INTEGER NOT NULL,
+    -- Whether each death of the handler's jobs enqueues a job for the handler `NAME#failure`.
+    has_failure_handler INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (handler, nth)
 ) STRICT, WITHOUT ROWID;
 

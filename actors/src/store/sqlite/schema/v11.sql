@@ -8,6 +8,7 @@ ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
 ALTER TABLE job_states ADD COLUMN named_by BLOB;
 ALTER TABLE job_states ADD COLUMN named_run INTEGER;
 ALTER TABLE job_states ADD COLUMN snoozed INTEGER;
+ALTER TABLE handler_defaults ADD COLUMN has_failure_handler INTEGER NOT NULL DEFAULT 0;
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 DROP INDEX meshwork_dead_leaders;
 CREATE INDEX meshwork_failed_leaders ON job_states (debounce_key) WHERE burst IS NOT NULL AND state IN (6, 7) AND replaced_by IS NULL;

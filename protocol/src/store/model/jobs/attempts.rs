@@ -78,12 +78,14 @@ impl Apply<Finish> for JobTable {
             let runs = |row: &TableRow| row.state == JobState::Running && row.token == claim.token;
             self.change_if(&claim.job, runs, |row| row.affinity = node.clone());
         }
-        let finished = m
+        let finished: Vec<bool> = m
             .ended
             .iter()
             .enumerate()
             .map(|(nth, ended)| self.finish_one(now, ended, m.runs.get(nth)))
             .collect();
+        let dead = m.deaths(&finished).map(|job| self.seqs[&job]).collect();
+        self.report_deaths(now, dead);
         self.settle(now);
         Ok(finished)
     }

@@ -15,7 +15,7 @@ impl JobTable {
         self.nodes.get(&owner.node).is_some_and(|lease| lease.owner == *owner && !lease.reaped)
     }
 
-    fn defaults_of(&self, handler: &HandlerName) -> Option<&HandlerDefaults> {
+    pub(super) fn defaults_of(&self, handler: &HandlerName) -> Option<&HandlerDefaults> {
         let all = self.defaults.get(handler)?;
         let live = all.iter().rfind(|(owner, _)| self.holds_lease(owner));
         live.or(all.last()).map(|(_, defaults)| defaults)

@@ -27,12 +27,13 @@ impl JobTable {
     }
 
     fn cancel_expired(&mut self, now: StoreTime, seqs: Vec<u64>) {
-        for seq in seqs {
+        for &seq in &seqs {
             self.change(seq, |row| {
                 row.wait(now, JobState::Cancelled);
                 row.cause = Some(FinalCause::Expired);
             });
         }
+        self.report_deaths(now, seqs);
         self.settle(now);
     }
 }

@@ -9,6 +9,7 @@ pub(super) mod debounce;
 pub(super) mod defaults;
 pub(super) mod due;
 pub(super) mod expiry;
+pub(super) mod failures;
 pub(super) mod insert;
 pub(super) mod lookup;
 pub(super) mod output;

@@ -30,7 +30,9 @@ impl JobTable {
             self.departed.insert(node.clone(), (notes.renewed_ms, end));
         }
         let (mut reaped, mut strikes) = (Reaped::default(), Strikes::default());
+        let mut dead = Vec::new();
         for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
+            dead.extend((orphaned.state == JobState::Dead).then_some(seq));
             self.change(seq, |row| {
                 reaped.add(row.spec.id, &orphaned);
                 if let Some(error) = &orphaned.error {
@@ -57,6 +59,7 @@ impl JobTable {
             });
         }
         self.strikes.insert(node.clone(), strikes);
+        self.report_deaths(now, dead);
         self.settle(now);
         reaped
     }

@@ -9,7 +9,11 @@ use super::fixtures::*;
 use crate::stores::*;
 
 async fn register_with(t: &Subject, name: &str, queue: &str, max_attempts: u32) -> Owner {
-    let defaults = HandlerDefaults { queue: Some(queue.parse().unwrap()), max_attempts };
+    let defaults = HandlerDefaults {
+        queue: Some(queue.parse().unwrap()),
+        max_attempts,
+        ..HandlerDefaults::default()
+    };
     let register = Register {
         node: node(name),
         at_least: Generation(1),

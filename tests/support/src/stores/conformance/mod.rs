@@ -15,6 +15,7 @@ mod claims;
 mod crashes;
 mod debounce;
 mod defaults;
+mod failures;
 mod fixtures;
 mod flow_fixtures;
 mod history;
@@ -431,6 +432,11 @@ cases! {
         first_registration_of_a_handler_applies_its_defaults_to_jobs_enqueued_earlier,
         large_backlog_stays_unclaimed_after_inheriting_a_paused_queue,
         handler_defaults_come_from_the_live_node_that_registered_last,
+    }
+    failures {
+        each_death_of_a_job_is_reported_once,
+        crash_and_expiry_are_reported_but_not_success_or_cancellation,
+        newest_registration_decides_whether_deaths_are_reported,
     }
     census {
         a_census_counts_each_status_of_each_queue,

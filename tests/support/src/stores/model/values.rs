@@ -121,6 +121,7 @@ pub(super) fn some_set() -> impl Strategy<Value = HandlerSet> {
         let defaults = HandlerDefaults {
             queue: (names.len() == 2).then(|| "q".parse().unwrap()),
             max_attempts: 1 + names.len() as u32,
+            has_failure_handler: names.len() > 1,
         };
         let served = (names == ["archive", "digest"]).then(|| [None, "q".parse().ok()].into());
         set(&names)

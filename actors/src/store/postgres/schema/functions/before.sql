@@ -52,5 +52,6 @@ DO $$ BEGIN
     -- The other functions of earlier versions that are gone, or whose signature has changed.
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer), meshwork.may_start(meshwork.job_states, meshwork.jobs),
         meshwork.may_start(meshwork.job_states, meshwork.jobs, boolean),
-        meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text);
+        meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text),
+        meshwork.successor_id(uuid, bigint), meshwork.record_defaults(integer, text[], text[], bigint[]);
 END $$;

@@ -8,6 +8,7 @@ ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_b
     ADD COLUMN snoozed boolean;
 CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
+ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
 ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;

@@ -44,10 +44,10 @@ CREATE OR REPLACE FUNCTION meshwork.is_passable(m meshwork.mail, flow uuid) RETU
     SELECT meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, flow::text)} AND m.successor IS NOT NULL
 $$;
 
--- Returns a version 7 UUID of the time and a hash of `flow`.
-CREATE OR REPLACE FUNCTION meshwork.successor_id(flow uuid, now_ms bigint) RETURNS uuid LANGUAGE sql STABLE AS $$
+-- Returns a version 7 UUID of the time and a hash of `job` and `purpose`.
+CREATE OR REPLACE FUNCTION meshwork.derived_id(job uuid, purpose text, now_ms bigint) RETURNS uuid LANGUAGE sql STABLE AS $$
     SELECT encode(substr(int8send(now_ms), 3) || set_byte(set_byte(hash, 0, get_byte(hash, 0) & 15 | 112), 2, get_byte(hash, 2) & 63 | 128), 'hex')::uuid
-    FROM substr(sha256(uuid_send(flow) || convert_to(chr(10) || 'successor', 'UTF8')), 1, 10) hash
+    FROM substr(sha256(uuid_send(job) || convert_to(chr(10) || purpose, 'UTF8')), 1, 10) hash
 $$;
 
 -- Starts the successor of a locked flow that has succeeded, if it has signals to pass on. Returns the jobs to settle.
@@ -65,7 +65,7 @@ BEGIN
         RETURN;
     END IF;
     me := meshwork.store_caller();
-    new_id := meshwork.successor_id(it.id, me.unix_ms);
+    new_id := meshwork.derived_id(it.id, 'successor', me.unix_ms);
     followed := meshwork.add_jobs(
         me, json_build_array(request -> 'jobs' -> 0 || jsonb_build_object('id', new_id, 'enqueued_ms', me.unix_ms)),
         ARRAY[request -> 'arguments' ->> 0], jsonb_set(request -> 'related', ARRAY['0', 'id'], to_jsonb(new_id))

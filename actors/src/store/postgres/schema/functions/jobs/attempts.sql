@@ -84,6 +84,9 @@ BEGIN
         RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
     )
     SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed), bool_or(awaited) INTO done, followed, is_awaited FROM changed;
+    IF {DEAD} = ANY (states) THEN
+        PERFORM meshwork.report_deaths(ARRAY(SELECT ids[nth] FROM unnest(done) nth WHERE states[nth] = {DEAD}));
+    END IF;
     IF is_repeat THEN
         -- Only a result ends a run without changing the token. A failed job may have been claimed again since.
         done := ARRAY(

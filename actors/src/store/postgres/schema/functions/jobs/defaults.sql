@@ -28,16 +28,17 @@ CREATE OR REPLACE FUNCTION meshwork.request_defaults() RETURNS void LANGUAGE sql
 $$;
 
 -- Records the defaults of a node that has just registered, and forgets those of ended leases.
-CREATE OR REPLACE FUNCTION meshwork.record_defaults(of_node integer, names text[], queues text[], attempts bigint[])
-RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshwork.record_defaults(
+    of_node integer, names text[], queues text[], attempts bigint[], have_failure_handlers boolean[]
+) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF EXISTS (SELECT FROM unnest(names) name WHERE (meshwork.defaults_of(name)).handler IS NULL) THEN
         PERFORM meshwork.request_defaults();
     END IF;
-    INSERT INTO meshwork.handler_defaults (handler, nth, node, generation, queue, max_attempts)
+    INSERT INTO meshwork.handler_defaults (handler, nth, node, generation, queue, max_attempts, has_failure_handler)
         SELECT u.name, (SELECT coalesce(max(d.nth), 0) + 1 FROM meshwork.handler_defaults d WHERE d.handler = u.name),
-            of_node, (SELECT n.generation FROM meshwork.nodes n WHERE n.seq = of_node), u.queue, u.max_attempts
-        FROM unnest(names, queues, attempts) u(name, queue, max_attempts);
+            of_node, (SELECT n.generation FROM meshwork.nodes n WHERE n.seq = of_node), u.queue, u.max_attempts, u.has_failure_handler
+        FROM unnest(names, queues, attempts, have_failure_handlers) u(name, queue, max_attempts, has_failure_handler);
     DELETE FROM meshwork.handler_defaults WHERE ctid = ANY (ARRAY(
         SELECT d.ctid FROM meshwork.handler_defaults d
         WHERE d.handler = ANY (names)

@@ -9,13 +9,18 @@ $$;
 -- Cancels those of the jobs that are past their expiry. Returns the ones that others may wait for or that lack a lane.
 CREATE OR REPLACE FUNCTION meshwork.expire_jobs(jobs uuid[], unix_ms bigint, steady_ms bigint, OUT followed uuid[])
 LANGUAGE plpgsql AS $$
+DECLARE
+    expired uuid[];
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET state = {CANCELLED}, cause = {EXPIRED}, owner = NULL, finished_ms = unix_ms
         WHERE s.id = ANY (jobs) AND meshwork.is_expired(s, unix_ms, steady_ms)
         RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited OR s.handler = 0 AS is_followed
     )
-    SELECT array_agg(id) INTO followed FROM changed WHERE is_followed;
+    SELECT array_agg(id), array_agg(id) FILTER (WHERE is_followed) INTO expired, followed FROM changed;
+    IF expired IS NOT NULL THEN
+        PERFORM meshwork.report_deaths(expired);
+    END IF;
 END $$;
 
 -- Returns whether a job is past its expiry and locked. An application's open transaction may be taking its unique key,

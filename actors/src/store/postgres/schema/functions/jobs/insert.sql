@@ -137,6 +137,11 @@ BEGIN
         WHERE (SELECT cardinality(nths) FROM inserted) = cardinality(all_arguments) OR u.ordinality IN (SELECT nth FROM states)
     )
     SELECT i.nths, i.outcomes, i.tokens INTO it.made, it.outcomes, it.tokens FROM inserted i;
+    IF it.stale IS NOT NULL THEN
+        PERFORM meshwork.report_deaths(ARRAY(
+            SELECT (new_jobs -> (nth::integer - 1) ->> 'id')::uuid FROM unnest(it.stale) nth WHERE nth = ANY (it.made)
+        ));
+    END IF;
     IF {MAY_HAVE_TIMERS(new_jobs::text)} THEN
         PERFORM meshwork.index_timers(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid, origin text) WHERE {IS_TIMER(u.origin)}));
     END IF;

@@ -1,0 +1,23 @@
+-- Enqueues the jobs of failure handlers. `protocol/src/store/jobs/failures.rs` has the rules.
+
+-- Reports `jobs`, which have just died or expired. Each report is a statement of its own, because it copies the arguments.
+CREATE OR REPLACE FUNCTION meshwork.report_deaths(jobs uuid[]) RETURNS void LANGUAGE plpgsql {INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    me meshwork.caller;
+    dead record;
+BEGIN
+    FOR dead IN
+        SELECT s.id, s.token, s.affinity, CASE WHEN s.state = {DEAD} THEN s.error ELSE '{EXPIRED_ERROR}' END AS error
+        FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
+        WHERE s.id = ANY (jobs) AND (meshwork.defaults_of(j.handler)).has_failure_handler ORDER BY s.seq
+    LOOP
+        me := meshwork.store_caller();
+        PERFORM meshwork.add_jobs(me, json_build_array(jsonb_build_object(
+            'id', meshwork.derived_id(dead.id, 'failure ' || dead.token, me.unix_ms), 'handler', j.handler || '{FAILURE_SUFFIX}',
+            'tenant', j.tenant, 'priority', j.priority, 'trace', j.trace, 'metadata', j.metadata,
+            'max_attempts', {UNCOUNTED}, 'inherits', 3, 'origin', '{FAILURE_ORIGIN}', 'enqueued_ms', me.unix_ms,
+            'affinity', (SELECT n.id FROM meshwork.nodes n WHERE n.seq = dead.affinity)
+        )), ARRAY[format('{"id":"%s","error":%s,"job":%s}', dead.id, to_json(dead.error), j.arguments)], '[]')
+        FROM meshwork.jobs j WHERE j.id = dead.id;
+    END LOOP;
+END $$;
