@@ -1,18 +1,20 @@
-//! Measures how a flow's CPU time grows with its number of suspensions.
+//! Measures how a flow's CPU time grows with its length.
 //!
-//! Run with `cargo bench --bench replays [-- sqlite postgres --json]`. Each round of a flow is a step
-//! and a sleep that suspends it. The benchmark runs the same number of rounds as short flows and as
-//! flows that are ten times as long. It counts only the node's CPU time.
+//! Run with `cargo bench --bench replays [-- sqlite postgres --suspend --json]`. Each round of a flow
+//! is a step and a short sleep. The benchmark runs the same number of rounds as short flows and as
+//! flows that are ten times as long, and counts only the node's CPU time. With `--suspend`, the
+//! flows run under a limit, so that each sleep suspends them.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
+use meshwork::Limit;
+use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
 use meshwork_bench_support::cluster::{builder, database, is_chosen};
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::report;
-use meshwork_protocol::flow::bounds::RESIDENCY;
 use meshwork_test_support::postgres::Server;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -32,7 +34,7 @@ impl Job for Watch {
 async fn watch(Watch(rounds): Watch, cx: FlowContext) -> Result<(), JobError> {
     for n in 0..rounds {
         cx.step(format!("poll {n}"), async move |_| Ok(format!("status {n}"))).await?;
-        cx.sleep(format!("pause {n}"), RESIDENCY + Duration::from_millis(10)).await?;
+        cx.sleep(format!("pause {n}"), Duration::from_millis(150)).await?;
     }
     Ok(())
 }
@@ -49,6 +51,9 @@ async fn cost(mesh: &Mesh, rounds: u32) -> Result<f64> {
 
 async fn measure(title: &str, db: &str) -> Result<serde_json::Value> {
     let mesh = builder("a", db).slots(FLOWS).job(watch).start().await?;
+    if std::env::args().any(|it| it == "--suspend") {
+        mesh.set_limit(LimitTarget::handler(Watch::NAME), Limit::new().concurrency(1_000)).await?;
+    }
     let mut it = Figures::default();
     let short = it.add("short_round_us", cost(&mesh, SHORT).await?);
     let long = it.add("long_round_us", cost(&mesh, LONG).await?);

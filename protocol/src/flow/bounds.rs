@@ -10,6 +10,10 @@ pub const NOTES_BYTES_MAX: usize = 4 << 20;
 /// wait, the cost of a suspension is negligible.
 pub const RESIDENCY: Duration = Duration::from_millis(100);
 
+/// A flow spends a sleep in memory if the sleep is at most this long for each stored step. Replaying
+/// a step takes some microseconds, so the replays after a flow's sleeps use under 1 % of a CPU.
+pub const RESIDENCY_PER_STEP: Duration = Duration::from_millis(2);
+
 /// How long suspension is delayed if a combinator such as `FuturesUnordered` hides what the
 /// branches await. A hidden branch might be awaiting something outside a step. The delay is short,
 /// because most large joins have no such branch.

@@ -403,6 +403,15 @@ impl Branches {
         idle_timeout.saturating_sub(now.saturating_since(self.moved_at))
     }
 
+    /// Returns the time until the first sleep ends, if the flow may stay in memory until then. A
+    /// step's backoff does not count, because only a suspension shows the flow as retrying.
+    pub(super) fn next_sleep(&self, now: Instant) -> Option<Duration> {
+        let sleeps = self.waiting().filter(|(_, it)| it.sources.is_empty() && it.awaited.is_some());
+        let left = sleeps.map(|(_, it)| it.left(now)).min()?;
+        (now.saturating_since(Instant::ZERO).saturating_add(left) <= RESIDENT_RUN_MAX)
+            .then_some(left)
+    }
+
     /// If a step is waiting for its next try, returns the error of its last try. The suspended flow
     /// is then stored as failed with this error.
     pub(super) fn failed_try(&self) -> Option<String> {

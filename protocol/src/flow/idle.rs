@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::bounds::RESIDENCY;
+use super::bounds::{RESIDENCY, RESIDENCY_PER_STEP};
 use super::branches::{Branches, OutsideAwaits};
 use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
@@ -20,6 +20,8 @@ pub struct Idle {
     pub is_stopping: bool,
     /// Whether the flow gets hints when a signal or a child's outcome arrives.
     pub has_hints: bool,
+    /// The number of steps that a replay would repeat.
+    pub steps: u32,
 }
 
 /// The plan for keeping an idle flow in memory.
@@ -39,11 +41,13 @@ pub struct ResidencyPlan {
 impl Branches {
     /// Returns the plan for keeping an idle flow in memory, or `None` if it is suspended at once.
     pub fn stay(&self, now: Instant, idle: Idle) -> Option<ResidencyPlan> {
+        let sleep = self.next_sleep(now).filter(|left| *left < RESIDENCY_PER_STEP * idle.steps);
         let timeout = self.idle_timeout(now, idle.outside_awaits);
+        let timeout = sleep.map_or(timeout, |left| timeout.max(left + RESIDENCY));
         (!idle.is_stopping && !timeout.is_zero()).then_some(ResidencyPlan {
             timeout,
             slot_timeout: match idle.outside_awaits {
-                OutsideAwaits::Absent => idle.has_hints.then_some(RESIDENCY),
+                OutsideAwaits::Absent => (idle.has_hints || sleep.is_some()).then_some(RESIDENCY),
                 // A combinator might hide a branch that would lose its progress in a suspension, so
                 // wait for a slot indefinitely.
                 OutsideAwaits::Hidden => Some(Duration::MAX),

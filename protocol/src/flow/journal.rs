@@ -284,6 +284,11 @@ impl Journal {
         self.steps.is_empty() && self.history.failures.is_empty()
     }
 
+    /// Returns the number of the run's steps.
+    pub fn step_count(&self) -> u32 {
+        u32::try_from(self.steps.len()).unwrap_or(u32::MAX)
+    }
+
     /// Returns `true` if the step, or a handled failure of it, will be replayed. Meaningful only
     /// for a newly created journal.
     pub fn replays(&self, name: &str) -> bool {

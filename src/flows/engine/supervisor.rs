@@ -136,7 +136,9 @@ impl Supervisor<'_> {
         }
         let (idle, mut stay) = {
             let (flow, is_stopping) = (flow(cx), cx.is_cancelled() || cx.is_shutting_down());
-            let idle = Idle { outside_awaits, is_stopping, has_hints: flow.hints.is_some() };
+            // Under test, only the simulated clock may end a sleep.
+            let steps = if is_under_test(cx) { 0 } else { flow.journal.step_count() };
+            let idle = Idle { outside_awaits, is_stopping, has_hints: flow.hints.is_some(), steps };
             (idle, flow.journal.branches.stay(flow.now(), idle))
         };
         if let Some(stay) =

@@ -22,6 +22,7 @@ mod round_trips;
 mod runs;
 mod selects;
 mod signals;
+mod sleeps;
 mod steps;
 mod undecodable;
 mod versions;

@@ -103,6 +103,7 @@ async fn supervise(attempt: &FlowAttempt, script: &Script) -> AttemptEnd {
             outside_awaits: OutsideAwaits::Absent,
             is_stopping,
             has_hints: attempt.has_hints.get(),
+            steps: attempt.journal().step_count(),
         };
         let stay = attempt.journal().branches.stay(attempt.now(), idle);
         match stay {
