@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 /// Reports that a job of type `J` has died or expired.
 ///
 /// A handler of this job is `J`'s *failure handler*. Register it on the nodes that run `J`. From then
-/// on, each death of a `J` enqueues one `Failure<J>` in the same commit, whether an error, a timeout
+/// on, each death of a `J` enqueues exactly one `Failure<J>`, whether an error, a timeout
 /// or a crash caused it. The dead job can still be retried. A job that is cancelled, or a flow that
 /// halts, has not died.
 ///
-/// The new job has the dead job's tenant, priority, metadata and trace. Its name is `J::NAME`
-/// followed by `#failure`, and its queue is `J::QUEUE`.
+/// The new job has the dead job's queue, tenant, priority, metadata and trace. Its name is `J::NAME`
+/// followed by `#failure`. If the dead job's arguments do not decode as a `J`, the new job dies too.
 ///
 /// # Examples
 ///

@@ -12,8 +12,12 @@ use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{Claim, JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
+use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
+use meshwork_protocol::store::jobs::failures::EXPIRED_ERROR;
 use meshwork_test_support::postgres::Server;
-use meshwork_test_support::stores::{claim_due, id, insert, register, spec, unclaimed};
+use meshwork_test_support::stores::{
+    claim_due, handler, id, insert, register, register_for, set, spec, unclaimed,
+};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -285,6 +289,31 @@ async fn committed_jobs_are_announced_even_if_the_server_allows_prepared_transac
         }
         assert!(was_announced().await, "{statements:?}");
     }
+}
+
+#[test_macros::actix]
+async fn enqueue_leaves_the_report_of_an_expired_holder_to_a_node() {
+    let name = migrated().await;
+    let (store, app) = (open(&SERVER.url(&name)).await, client(&name).await);
+    let reported = HandlerDefaults { has_failure_handler: true, ..HandlerDefaults::default() };
+    let handlers =
+        set(&["work", "work#failure"]).with_defaults([(handler("work"), reported)].into());
+    let node = register_for(&store, "a", handlers).await;
+    let job = "SELECT meshwork.enqueue('work', '0', queue => 'q', unique_key => 'k'";
+    app.batch_execute(&format!("{job}, id => '{}', expires_in => '0s')", id(1))).await.unwrap();
+    let lanes = || SERVER.ask(&name, "SELECT count(*) FROM meshwork.handlers");
+    let before = lanes();
+    for statement in ["BEGIN", &format!("{job})"), "PREPARE TRANSACTION 'e'", "COMMIT PREPARED 'e'"]
+    {
+        app.batch_execute(statement).await.unwrap();
+    }
+    assert_eq!(lanes(), before);
+
+    let jobs = claim_due(&store, &node, 9).await;
+    let reports = jobs.iter().filter(|job| job.spec.handler.as_str() == "work#failure");
+    let reports: Vec<Value> =
+        reports.map(|it| serde_json::from_str(&it.spec.arguments).unwrap()).collect();
+    assert_eq!(reports, [json!({ "id": id(1), "error": EXPIRED_ERROR, "job": 0 })]);
 }
 
 #[test_macros::actix]

@@ -1,10 +1,12 @@
 //! Enqueues a job for the *failure handler* of a job that has died or expired.
 //!
 //! The failure handler of the handler `NAME` is called `NAME#failure`. A node records with the
-//! handler's [defaults](super::defaults) whether there is one. The store inserts the new job in the
-//! commit that ends the failed one, so each death is reported exactly once, whichever node or
-//! request causes it. If one request ends several jobs, they are reported in the order of their
-//! inserts.
+//! handler's [defaults](super::defaults) whether there is one. Deaths are reported while any live
+//! node has recorded one. If no node with the handler is live, the last registration decides.
+//!
+//! The store inserts the new job in the commit that ends the failed one, so each death is reported
+//! exactly once, whichever node or request causes it. If one request ends several jobs, they are
+//! reported in the order of their inserts.
 //!
 //! A debounced job that was replaced shares the outcome of the job that ran, and is not reported.
 
@@ -51,8 +53,8 @@ pub struct Death<'a> {
 }
 
 impl Death<'_> {
-    /// Returns the job for the failure handler. It has the dead job's tenant, priority, trace and
-    /// metadata, but none of its keys, which could make it wait.
+    /// Returns the job for the failure handler. It has the dead job's queue, tenant, priority, trace
+    /// and metadata, but none of its keys, which could make it wait.
     pub fn report(self, now_ms: u64) -> Option<NewJob> {
         let Self { job, token, error, affinity } = self;
         let arguments = format!(
@@ -75,7 +77,8 @@ impl Death<'_> {
             enqueued_ms: now_ms,
             overrides: Overrides::default(),
             terms: Terms {
-                inherits: Inherits { queue: true, attempts: true },
+                queue: job.terms.queue.clone(),
+                inherits: Inherits { queue: false, attempts: true },
                 trace: job.terms.trace.clone(),
                 metadata: job.terms.metadata.clone(),
                 ..Terms::default()

@@ -291,7 +291,8 @@ CREATE TABLE meshwork.unsettled (
     seq bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     -- The nil UUID requests that handlers' defaults be applied.
     job uuid NOT NULL,
-    -- If set, the only work is to notify the job that this mailbox source may be ready.
+    -- If set, the only work is to notify the job that this mailbox source may be ready. The value `#failure` instead
+    -- requests that the job's expiry be reported to its failure handler.
     source text COLLATE "C",
     -- The `mail.seq` of a signal of that source which has yet to be checked for repeats.
     unchecked bigint

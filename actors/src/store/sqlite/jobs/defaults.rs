@@ -35,6 +35,10 @@ const NEWEST: &str = concat!(
     is_live!(),
     ") ORDER BY nth DESC LIMIT 1"
 );
+const ANY_FAILURE_HANDLER: &str = concat!(
+    "SELECT 1 FROM handler_defaults d WHERE handler = ?1 AND has_failure_handler AND ",
+    is_live!()
+);
 const FORGET: &str =
     concat!("DELETE FROM handler_defaults AS d WHERE handler = ?1 AND NOT ", is_live!());
 const RECORD: &str = "
@@ -56,10 +60,7 @@ const CLEAR: &str = concat!("UPDATE job_states SET inherits = NULL WHERE seq IN 
 const QUEUE: u8 = 1;
 const ATTEMPTS: u8 = 2;
 
-pub(super) fn defaults_of(
-    tx: &Tx<'_>,
-    handler: &HandlerName,
-) -> rusqlite::Result<Option<HandlerDefaults>> {
+fn defaults_of(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<Option<HandlerDefaults>> {
     let mut newest = tx.connection.prepare_cached(NEWEST)?;
     let mut read = |must_be_live: bool| {
         let found = newest.query_row((handler.as_str(), must_be_live), |row| {
@@ -73,6 +74,11 @@ pub(super) fn defaults_of(
         found.optional()
     };
     read(true)?.map_or_else(|| read(false), |live| Ok(Some(live)))
+}
+
+pub(super) fn has_failure_handler(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<bool> {
+    Ok(defaults_of(tx, handler)?.is_some_and(|it| it.has_failure_handler)
+        || tx.connection.prepare_cached(ANY_FAILURE_HANDLER)?.exists([handler.as_str()])?)
 }
 
 /// Applies the handler's defaults to `job`, and passes the job to `insert`. If no defaults are

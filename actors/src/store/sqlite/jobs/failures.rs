@@ -4,7 +4,7 @@ use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::store::Insert;
 use meshwork_protocol::store::jobs::failures::Death;
 
-use super::defaults::defaults_of;
+use super::defaults::has_failure_handler;
 use super::due::is_invalid_row;
 use super::rows::{BY_SEQ, claimed_job};
 use crate::store::sqlite::columns::name;
@@ -31,7 +31,7 @@ fn report(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<()> {
         tx.connection.prepare_cached(DEAD_JOB)?.query_row([seq], |row| {
             Ok((name(row, 0, HandlerName::new)?, name(row, 1, NodeId::new)?, row.get(2)?))
         })?;
-    if !defaults_of(tx, &handler)?.is_some_and(|it| it.has_failure_handler) {
+    if !has_failure_handler(tx, &handler)? {
         return Ok(());
     }
     let job = tx.connection.prepare_cached(BY_SEQ)?.query_row([seq], |row| claimed_job(tx, row))?;

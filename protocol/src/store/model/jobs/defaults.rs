@@ -15,10 +15,16 @@ impl JobTable {
         self.nodes.get(&owner.node).is_some_and(|lease| lease.owner == *owner && !lease.reaped)
     }
 
-    pub(super) fn defaults_of(&self, handler: &HandlerName) -> Option<&HandlerDefaults> {
+    fn defaults_of(&self, handler: &HandlerName) -> Option<&HandlerDefaults> {
         let all = self.defaults.get(handler)?;
         let live = all.iter().rfind(|(owner, _)| self.holds_lease(owner));
         live.or(all.last()).map(|(_, defaults)| defaults)
+    }
+
+    pub(super) fn has_failure_handler(&self, handler: &HandlerName) -> bool {
+        let all = self.defaults.get(handler).into_iter().flatten();
+        let live = all.filter(|(owner, _)| self.holds_lease(owner)).map(|(_, defaults)| defaults);
+        live.chain(self.defaults_of(handler)).any(|it| it.has_failure_handler)
     }
 
     /// Returns the job with its handler's defaults applied. Also returns the options that it has

@@ -12,7 +12,7 @@ impl JobTable {
         seqs.sort_unstable();
         for seq in seqs {
             let row = &self.rows[&seq];
-            if !self.defaults_of(&row.spec.handler).is_some_and(|it| it.has_failure_handler) {
+            if !self.has_failure_handler(&row.spec.handler) {
                 continue;
             }
             let error = row.error.as_deref().filter(|_| row.state == JobState::Dead);

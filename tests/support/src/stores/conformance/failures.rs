@@ -48,6 +48,7 @@ pub(super) async fn each_death_of_a_job_is_reported_once(t: Subject) {
     const ERROR: &str = "a \"quote\", a \\, \u{1} and é\n";
     let [a, b] = nodes(&t).await;
     let mut job = JobSpec { tenant: "acme".parse().unwrap(), priority: 3, ..serial(1, "s") };
+    job.terms.queue = "gpu".parse().ok();
     job.terms.metadata = Metadata::from_json(r#"{"request":"7"}"#);
     job.terms.trace = TraceContext::new(PARENT, "");
     add(&t, &a, [job.clone()]).await;
@@ -62,7 +63,7 @@ pub(super) async fn each_death_of_a_job_is_reported_once(t: Subject) {
     assert_eq!(serde_json::from_str::<Value>(arguments).unwrap(), report(1, ERROR));
     assert_eq!((tenant, *priority, *max_attempts), (&job.tenant, 3, 7));
     assert_eq!((&terms.metadata, &terms.trace), (&job.terms.metadata, &job.terms.trace));
-    assert_eq!((&terms.queue, &terms.serial), (&"mail".parse().ok(), &None));
+    assert_eq!((&terms.queue, &terms.serial), (&job.terms.queue, &None));
 
     assert!(retry(&t, 1).await);
     assert_eq!(run(&t, &a).await, [id(1)]);
@@ -98,11 +99,14 @@ pub(super) async fn crash_and_expiry_are_reported_but_not_success_or_cancellatio
     assert_eq!(reports(&t, &b).await, [6, 7, 5].map(|n| report(n, EXPIRED_ERROR)));
 }
 
-pub(super) async fn newest_registration_decides_whether_deaths_are_reported(t: Subject) {
-    let [a, b] = nodes(&t).await;
-    add(&t, &a, [spec(1)]).await;
-    run(&t, &a).await;
-    register(&t.store, ["c"]).await;
+pub(super) async fn deaths_are_reported_while_any_live_node_has_the_failure_handler(t: Subject) {
+    let [_, b] = nodes(&t).await;
+    let [c] = register(&t.store, ["c"]).await;
+    add(&t, &c, [spec(1), spec(2)]).await;
+    run(&t, &c).await;
     die(&t, 1).await;
+    assert_eq!(reports(&t, &b).await, [report(1, "no")]);
+    register(&t.store, ["a"]).await;
+    die(&t, 2).await;
     assert_eq!(reports(&t, &b).await, [Value::Null; 0]);
 }

@@ -436,7 +436,7 @@ cases! {
     failures {
         each_death_of_a_job_is_reported_once,
         crash_and_expiry_are_reported_but_not_success_or_cancellation,
-        newest_registration_decides_whether_deaths_are_reported,
+        deaths_are_reported_while_any_live_node_has_the_failure_handler,
     }
     census {
         a_census_counts_each_status_of_each_queue,

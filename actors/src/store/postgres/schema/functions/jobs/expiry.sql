@@ -6,11 +6,9 @@ LANGUAGE sql IMMUTABLE AS $$
         AND s.expires_ms <= CASE s.expires_by WHEN {WALL_CLOCK} THEN unix_ms ELSE steady_ms END
 $$;
 
--- Cancels those of the jobs that are past their expiry. Returns the ones that others may wait for or that lack a lane.
-CREATE OR REPLACE FUNCTION meshwork.expire_jobs(jobs uuid[], unix_ms bigint, steady_ms bigint, OUT followed uuid[])
+-- Cancels those of the jobs that are past their expiry. `followed` has the ones that others may wait for or that lack a lane.
+CREATE OR REPLACE FUNCTION meshwork.cancel_expired(jobs uuid[], unix_ms bigint, steady_ms bigint, OUT expired uuid[], OUT followed uuid[])
 LANGUAGE plpgsql AS $$
-DECLARE
-    expired uuid[];
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET state = {CANCELLED}, cause = {EXPIRED}, owner = NULL, finished_ms = unix_ms
@@ -18,8 +16,15 @@ BEGIN
         RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited OR s.handler = 0 AS is_followed
     )
     SELECT array_agg(id), array_agg(id) FILTER (WHERE is_followed) INTO expired, followed FROM changed;
-    IF expired IS NOT NULL THEN
-        PERFORM meshwork.report_deaths(expired);
+END $$;
+
+-- Like `cancel_expired`, and also reports the jobs to their failure handlers.
+CREATE OR REPLACE FUNCTION meshwork.expire_jobs(jobs uuid[], unix_ms bigint, steady_ms bigint, OUT followed uuid[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT c.expired, c.followed INTO jobs, followed FROM meshwork.cancel_expired(jobs, unix_ms, steady_ms) c;
+    IF jobs IS NOT NULL THEN
+        PERFORM meshwork.report_deaths(jobs);
     END IF;
 END $$;
 

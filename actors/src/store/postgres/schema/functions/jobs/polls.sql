@@ -72,6 +72,7 @@ DECLARE
     from_seq bigint := coalesce(meshwork.floor(memory::jsonb, 'unsettled'), 0);
     expired uuid[];
     rest uuid[];
+    unreported uuid[];
     receivers uuid[];
     sources text[];
 BEGIN
@@ -90,8 +91,9 @@ BEGIN
             SELECT u.seq FROM meshwork.unsettled u WHERE u.seq > from_seq ORDER BY u.seq LIMIT {SETTLE_MAX} FOR UPDATE SKIP LOCKED
         )) RETURNING job, source
     )
-    SELECT expired || array_agg(job) FILTER (WHERE source IS NULL), array_agg(job), array_agg(source)
-    INTO rest, receivers, sources FROM (SELECT DISTINCT * FROM taken ORDER BY job) t;
+    SELECT expired || array_agg(job) FILTER (WHERE source IS NULL), array_agg(job) FILTER (WHERE source = '{FAILURE_SUFFIX}'),
+        array_agg(job), array_agg(nullif(source, '{FAILURE_SUFFIX}'))
+    INTO rest, unreported, receivers, sources FROM (SELECT DISTINCT * FROM taken ORDER BY job) t;
     -- `enqueue` creates no lanes, because that would make others wait for its caller's transaction.
     UPDATE meshwork.job_states s SET queue = j.queue,
         handler = meshwork.lane(j.handler, CASE WHEN s.inherits IS NULL THEN coalesce(j.queue, 'default') ELSE ' ' END)
@@ -99,6 +101,9 @@ BEGIN
             AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s));
     IF FOUND OR '00000000-0000-0000-0000-000000000000' = ANY (rest) THEN
         PERFORM meshwork.apply_defaults();
+    END IF;
+    IF unreported IS NOT NULL THEN
+        PERFORM meshwork.report_deaths(unreported);
     END IF;
     PERFORM meshwork.deliver(u.job, u.source) FROM unnest(receivers, sources) u(job, source) WHERE u.source IS NOT NULL;
     IF rest IS NOT NULL THEN

@@ -14,7 +14,10 @@ BEGIN
     SELECT s.id, meshwork.is_expired(s, clock.unix_ms, clock.steady_ms) INTO holder FROM meshwork.job_states s
     WHERE s.unique_of = of_handler AND s.tenant = of_tenant AND s.unique_key = key AND s.state IN ({UNFINISHED});
     IF holder.is_expired THEN
-        PERFORM meshwork.leave_unsettled(meshwork.expire_jobs(ARRAY[holder.id], clock.unix_ms, clock.steady_ms));
+        -- A node reports the expiry, because an application's transaction must neither notify nor create a lane.
+        INSERT INTO meshwork.unsettled (job, source)
+        SELECT u.* FROM meshwork.cancel_expired(ARRAY[holder.id], clock.unix_ms, clock.steady_ms) c,
+            LATERAL (SELECT unnest(c.followed), NULL UNION ALL SELECT unnest(c.expired), '{FAILURE_SUFFIX}') u;
         RETURN NULL;
     END IF;
     RETURN holder.id;
