@@ -32,11 +32,11 @@ async fn request_that_could_hang_or_exceed_a_limit_halts_the_flow() {
                 "16 MiB" => _ = cx.start_children("a", vec![note(&large); 17]).await,
                 "has no signal or child" => _ = cx.first_of("a", FirstOf::<()>::new()).await,
                 "id is invalid" => {
-                    _ = cx.signal("a", SendSignal::new(cx.id(), &Paid(1)).id("")).await
+                    _ = cx.signal("a", SendSignal::new(cx.id(), &Paid(1)).id("")).await;
                 }
                 "`a` cannot be read back" => _ = cx.step("a", async |_| Ok(f64::NAN)).await,
                 _ if refusal.contains("JSON") => {
-                    _ = cx.step("a", async |_| Ok("x".repeat(4 << 20))).await
+                    _ = cx.step("a", async |_| Ok("x".repeat(4 << 20))).await;
                 }
                 _ => {
                     for nth in 0..=1_024 {
