@@ -61,6 +61,16 @@ impl Triggered {
     }
 }
 
+/// The effect of a trigger request on a schedule's record.
+#[derive(Clone, Copy)]
+enum RunRequest {
+    New(Triggered),
+    /// An earlier request had the same id, so nothing was written.
+    Repeated {
+        is_pending: bool,
+    },
+}
+
 /// The operations on the schedules of a store.
 #[derive(Clone, Copy)]
 pub(crate) struct ScheduleAdmin<'a>(pub &'a StoreHandle);
@@ -171,6 +181,17 @@ impl ScheduleAdmin<'_> {
         name: &str,
         wake_node: impl Future,
     ) -> ChangeResult<Triggered> {
+        Ok(self.trigger_once(name, None, wake_node).await?.0)
+    }
+
+    /// Like [`trigger`](Self::trigger), but idempotent for each `request_id`. Also returns `true` if
+    /// the outcome is that of an earlier request.
+    pub(crate) async fn trigger_once(
+        self,
+        name: &str,
+        request_id: Option<&str>,
+        wake_node: impl Future,
+    ) -> ChangeResult<(Triggered, bool)> {
         let mut records = self.existing(name).await?;
         let leases = self.0.call(Leases).await?;
         let is_live = |node: &NodeId| leases.iter().any(|lease| lease.owner.node == *node);
@@ -180,15 +201,23 @@ impl ScheduleAdmin<'_> {
         records.retain(|record| is_active(record) == has_active);
         let (placer, mut last) = (Placer::new(leases), None);
         for key in records.iter().map(|record| record.definition.key()) {
-            last = self.request_run(&key, &placer).await?.map(|it| (key, it)).or(last);
+            last = self.request_run(&key, request_id, &placer).await?.map(|it| (key, it)).or(last);
         }
-        let (key, (run, triggered)) =
+        let (key, (run, request)) =
             last.ok_or_else(|| ScheduleChangeError::Unknown(name.into()))?;
         wake_node.await;
-        match triggered {
-            Triggered::Pending(_) if has_active => self.await_run(name, key, run).await,
-            triggered => Ok(triggered),
-        }
+        let triggered = match request {
+            RunRequest::New(Triggered::Pending(_)) | RunRequest::Repeated { is_pending: true }
+                if !has_active =>
+            {
+                Triggered::Pending(run.job)
+            }
+            RunRequest::New(Triggered::Pending(_)) | RunRequest::Repeated { .. } => {
+                self.await_run(name, key, run).await?
+            }
+            RunRequest::New(triggered) => triggered,
+        };
+        Ok((triggered, matches!(request, RunRequest::Repeated { .. })))
     }
 
     /// Enqueues the job that a schedule's record contains. If the record contains no job, stores a
@@ -196,30 +225,36 @@ impl ScheduleAdmin<'_> {
     async fn request_run(
         self,
         key: &str,
+        request_id: Option<&str>,
         placer: &Placer,
-    ) -> ChangeResult<Option<(ScheduleRun, Triggered)>> {
+    ) -> ChangeResult<Option<(ScheduleRun, RunRequest)>> {
         let mut requested = None;
         let request = |stored: Option<ScheduleRecord>, at_ms| {
             requested = None;
             let Some(mut record) = stored else { return (None, Vec::new()) };
+            if let Some(run) = request_id.and_then(|id| record.requested(id)) {
+                let is_pending = record.trigger == Some(run);
+                requested = Some((run, RunRequest::Repeated { is_pending }));
+                return (Some(record), Vec::new());
+            }
             let job = JobId::from_parts(at_ms, std::array::from_fn(|_| fastrand::u8(..)));
-            let run = *record.trigger.get_or_insert(ScheduleRun { at_ms, job });
+            let run = record.request(ScheduleRun { at_ms, job }, request_id);
             let stored = record.definition.job.as_ref().and_then(|it| template::decode(it).ok());
             let placed = stored.and_then(|mut request| {
                 request.id = run.job;
                 placer.place(request).ok()
             });
             let Some(NewJob { spec, affinity, .. }) = placed else {
-                requested = Some((run, Triggered::Pending(run.job)));
+                requested = Some((run, RunRequest::New(Triggered::Pending(run.job))));
                 return (Some(record), Vec::new());
             };
             record.settle(run, TickOutcome::Enqueued);
-            requested = Some((run, Triggered::Enqueued(run.job)));
+            requested = Some((run, RunRequest::New(Triggered::Enqueued(run.job))));
             (Some(record), vec![run.new_job(Arc::unwrap_or_clone(spec), affinity)])
         };
         Ok(match self.update(key.into(), request).await? {
             Some(Swapped::KeyHeld(job)) => {
-                requested.map(|(run, _)| (run, Triggered::Duplicate(job)))
+                requested.map(|(run, _)| (run, RunRequest::New(Triggered::Duplicate(job))))
             }
             _ => requested,
         })

@@ -5,14 +5,14 @@ use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
     ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,
 };
-use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::encoding::TimerOrigin;
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::inspect::actors::{ActorRow, ReadActors};
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk,
 };
-use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
+use meshwork_protocol::store::{BulkAction, StoreResult};
 use serde_json::value::RawValue;
 
 use super::Admin;
@@ -38,7 +38,7 @@ impl Admin<'_> {
         while let Some(request) = listing.next_read() {
             listing.read(&self.store.call(request).await?);
         }
-        let first_messages = self.messages(listing.first_messages()).await?;
+        let first_messages = self.describe_with_options(listing.first_messages()).await?;
         Ok(listing.finish(first_messages))
     }
 
@@ -47,7 +47,8 @@ impl Admin<'_> {
         let Ok(key) = checked_key(tenant, address) else { return Ok(None) };
         let row = self.actor_row(key.clone()).await?;
         let Some(mut actor) = ActorDetails::of(key, &row)? else { return Ok(None) };
-        actor.summary.first_message = self.messages(Vec::from_iter(row.first)).await?.pop();
+        actor.summary.first_message =
+            self.describe_with_options(Vec::from_iter(row.first)).await?.pop();
         Ok(Some(actor))
     }
 
@@ -69,7 +70,7 @@ impl Admin<'_> {
         let key = checked_key(tenant, address)?;
         let row = self.actor_row(key.clone()).await?;
         let jobs = row.first.iter().chain(&row.following).copied().collect();
-        let messages = self.messages(jobs).await?;
+        let messages = self.describe_with_options(jobs).await?;
         Ok(ActorMailbox::of(key, &row, messages))
     }
 
@@ -160,12 +161,5 @@ impl Admin<'_> {
     pub(super) async fn actor_row(self, key: StateKey) -> StoreResult<ActorRow> {
         let read = ReadActors { keys: vec![key], messages_max: MESSAGES_COUNTED_MAX, bytes_max: 0 };
         Ok(self.store.call(read).await?.pop().unwrap_or_default())
-    }
-
-    async fn messages(self, jobs: Vec<JobId>) -> StoreResult<Vec<FoundJob>> {
-        if jobs.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.with_options(self.describe(Describe::Jobs(jobs)).await?).await
     }
 }

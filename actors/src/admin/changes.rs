@@ -191,10 +191,17 @@ impl Admin<'_> {
             let Scanned { hits, next } = self.scan(&walk, scan).await?;
             let is_spared =
                 |job: &JobSummary| action == BulkAction::Retry && job.has_used_only_attempt();
-            let found = hits.iter().map(|(_, hit)| &hit.summary);
-            let jobs: Vec<JobId> = found.filter(|job| !is_spared(job)).map(|job| job.id).collect();
-            let changed = if jobs.is_empty() { 0 } else { change(jobs).await?.len() };
-            progress.add(hits.len(), changed);
+            let mut jobs = Vec::new();
+            for (_, hit) in &hits {
+                if is_spared(&hit.summary) {
+                    progress.skip(hit.summary.id, Some(RetryRefusal::RunsOnce.to_string()));
+                } else {
+                    jobs.push(hit.summary.id);
+                }
+            }
+            if !jobs.is_empty() {
+                progress.add(&jobs, &change(jobs.clone()).await?);
+            }
             if next.is_some() {
                 sleep(pause_after(step.elapsed())).await;
             }
@@ -257,6 +264,25 @@ impl Admin<'_> {
             skipped.insert(id, Skipped { state, is_halted: job.halted, refusal, reason });
         }
         Ok(skipped)
+    }
+
+    /// Adds the missing reasons to the skipped jobs of `progress`.
+    pub async fn explain_progress(
+        self,
+        action: BulkAction,
+        progress: &mut BulkProgress,
+    ) -> StoreResult<()> {
+        let mut unexplained: Vec<_> =
+            progress.skipped_jobs.iter_mut().filter(|it| it.reason.is_none()).collect();
+        for batch in unexplained.chunks_mut(BULK_STEP_MAX) {
+            let jobs: Vec<_> = batch.iter().map(|it| it.id).collect();
+            let mut found = self.explain(action, &jobs).await?;
+            for job in batch {
+                let reason = found.remove(&job.id).map(|it| it.reason);
+                job.reason = Some(reason.unwrap_or_else(|| "it was not found".into()));
+            }
+        }
+        Ok(())
     }
 
     /// Returns why a job cannot be run now, or be deleted.

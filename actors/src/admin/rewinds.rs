@@ -130,7 +130,7 @@ impl Admin<'_> {
         })
     }
 
-    /// Rewinds each of `jobs` once, oldest first, and passes the result of each rewind to `each`.
+    /// Rewinds each of `jobs` once, oldest first, and passes each job and its result to `each`.
     /// Stops if the store fails.
     ///
     /// Set `were_listed` if `jobs` came from a listing of dead, cancelled or halted flows. Flows
@@ -140,7 +140,7 @@ impl Admin<'_> {
         mut jobs: Vec<JobId>,
         how: Rerun<'_>,
         were_listed: bool,
-        mut each: impl FnMut(Result<JobId, RewindError>),
+        mut each: impl FnMut(JobId, Result<(), RewindError>),
     ) -> StoreResult<()> {
         jobs.order_by(Ord::cmp);
         jobs.dedup();
@@ -157,7 +157,7 @@ impl Admin<'_> {
             };
             match result {
                 Err(RewindError::Store(error)) => return Err(error),
-                result => each(result.map(|()| job)),
+                result => each(job, result),
             }
         }
         Ok(())

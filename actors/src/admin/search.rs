@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{
     During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
 };
 use meshwork_protocol::store::{
-    ErrorGroups, FoundJob, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon, ReadOptions,
-    SearchCursor, SearchPage, StoreResult,
+    Describe, ErrorGroups, FoundJob, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon,
+    ReadOptions, SearchCursor, SearchPage, StoreResult,
 };
 
 use super::Admin;
@@ -55,6 +56,14 @@ impl<'a> Admin<'a> {
         page.jobs =
             self.with_options(hits.into_iter().map(|(_, hit)| hit.into()).collect()).await?;
         Ok(page)
+    }
+
+    /// Reads `jobs` as a search lists them. Unknown jobs are omitted.
+    pub async fn describe_with_options(self, jobs: Vec<JobId>) -> StoreResult<Vec<FoundJob>> {
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.with_options(self.describe(Describe::Jobs(jobs)).await?).await
     }
 
     /// Fills in the options of `jobs`, and omits jobs that were deleted after they were found.

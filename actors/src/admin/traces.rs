@@ -7,6 +7,7 @@ use meshwork_protocol::flow::failed_step::FailedStep;
 use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, FamilyBars, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::encoding::StandingFailure;
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
@@ -27,9 +28,11 @@ pub struct TracedJob {
     pub is_cancelled: bool,
     /// Why a dead or cancelled job cannot be retried.
     pub retry_refusal: Option<String>,
+    /// Whether the job is a dead flow whose plain retry would only replay a step's failure.
+    pub has_standing_failure: bool,
 }
 
-classify! { TracedJob: public(parent, is_cancelled, retry_refusal), trace => nested() }
+classify! { TracedJob: public(parent, is_cancelled, retry_refusal, has_standing_failure), trace => nested() }
 
 impl Admin<'_> {
     /// Reads the trace, parent and retry status of a job that has been [inspected](Self::inspect).
@@ -61,6 +64,7 @@ impl Admin<'_> {
             }
             let recording = Recording {
                 job: summary,
+                is_halted: found.halted,
                 run: found.job.run,
                 steps: &steps,
                 times: &times,
@@ -74,7 +78,15 @@ impl Admin<'_> {
             trace = recording.trace();
             self.complete_bars(&mut trace.bars).await?;
         }
-        Ok(TracedJob { trace, parent, is_cancelled: ancestry.is_cancelled, retry_refusal })
+        let has_standing_failure = summary.state == JobState::Dead
+            && summary.error.as_deref().is_some_and(|it| StandingFailure::matches(job, it));
+        Ok(TracedJob {
+            trace,
+            parent,
+            is_cancelled: ancestry.is_cancelled,
+            retry_refusal,
+            has_standing_failure,
+        })
     }
 
     /// Reads a [page](FamilyBars::page) of a flow's children. Returns `None` for an unknown job.

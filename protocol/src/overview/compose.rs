@@ -141,6 +141,7 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         reported_ms: it.reported_ms,
         links: it.links.filter(|_| it.state != NodeState::Unreachable),
         unlinked: linking::unlinked(it, all),
+        drain_limit_ms: it.drain_limit_ms,
     });
     // List crashed nodes too, because their leases vanish before an operator would notice. A node
     // counts as crashed only if neither gossip nor the store saw it shut down: gossip misses a
@@ -160,6 +161,7 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         reported_ms: None,
         links: None,
         unlinked: Vec::new(),
+        drain_limit_ms: None,
     });
     let by_name: IndexMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
     by_name.into_sorted().into_values().collect()

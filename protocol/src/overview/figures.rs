@@ -126,6 +126,8 @@ pub struct NodeOverview {
     pub links: Option<u32>,
     /// The first 32 live nodes, by name, with which this node shares only the store.
     pub unlinked: Vec<NodeId>,
+    /// How long a drain lets the node's running jobs finish, in milliseconds, if it has reported.
+    pub drain_limit_ms: Option<u64>,
 }
 
 /// The health of the store, as seen by the node that made an overview.

@@ -15,6 +15,7 @@ use super::stalls::STUCK_AFTER_MS;
 use crate::durable::type_of;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
+use crate::job::encoding::{FailedTry, StepBackoff};
 use crate::job::retries;
 use crate::sort::{IntoSorted, OrderBy};
 use crate::store::inspect::census::{LANES_MAX, Lane};
@@ -156,15 +157,26 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
     let repeats = errors.iter().rev().take_while(|it| it.attempt == last.attempt).count();
     let is_current =
         job.state == JobState::Failed || findings.counted_ms < last.at_ms + STUCK_AFTER_MS;
-    let (urgency, symptom) =
-        if used < last.attempt && repeats >= STUCK_FAILURES as usize && is_current {
+    let has_failed = |count: u32, max_attempts: u32| {
+        let of = retries::count(max_attempts).map(|max| format!("of its {max} "));
+        format!("has failed {count} {}attempts", of.unwrap_or_default())
+    };
+    let mut remedy = "Fix the cause, roll back or cancel";
+    // A step's tries use none of the flow's attempts, although the flow does run.
+    let (urgency, symptom) = match StepBackoff::failed_try(&last.error) {
+        Some(FailedTry { step, attempt, max_attempts })
+            if attempt >= STUCK_FAILURES && is_current =>
+        {
+            remedy = "Fix the cause, and the flow continues by itself";
+            let failures = has_failed(attempt, max_attempts);
+            (Urgency::Warning, format!("is retrying the step `{step}`, which {failures}"))
+        }
+        None if used < last.attempt && repeats >= STUCK_FAILURES as usize && is_current => {
             (Urgency::Critical, "cannot run on the nodes that have tried it".to_owned())
-        } else if used >= STUCK_FAILURES {
-            let of = retries::count(job.max_attempts).map(|max| format!("of its {max} "));
-            (Urgency::Warning, format!("has failed {used} {}attempts", of.unwrap_or_default()))
-        } else {
-            return;
-        };
+        }
+        _ if used >= STUCK_FAILURES => (Urgency::Warning, has_failed(used, job.max_attempts)),
+        _ => return,
+    };
     let (id, handler) = (job.id, &job.handler);
     let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
     let error = &last.error[..last.error.floor_char_boundary(QUOTED_BYTES_MAX)];
@@ -177,7 +189,7 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
         actor: address.map(|it| type_of(it).to_owned()),
         job: Some(id),
         ..Attention::new(AttentionKind::StuckJob, urgency, message)
-            .with_runbook("Fix the cause, roll back or cancel", "docs/runbook/jobs.md#stuck-job")
+            .with_runbook(remedy, "docs/runbook/jobs.md#stuck-job")
             .with_last_error(error)
     };
     add(findings, item);

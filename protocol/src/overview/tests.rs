@@ -42,6 +42,7 @@ fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
         links: None,
         unlinked: Vec::new(),
         lease_term: None,
+        drain_limit_ms: None,
         last_error: None,
         last_error_ms: None,
         reported_ms: None,

@@ -5,9 +5,11 @@
 //! [`classify!`](crate::classify), which must name every field, so a new field does not compile
 //! until it is classified. [`Redaction::restrict`] likewise names every search condition.
 
+mod edits;
 mod records;
 mod redactor;
 mod rules;
 
+pub use edits::EditError;
 pub use redactor::{ChildHandlers, Redact, Redacted, Redactor};
 pub use rules::{DataKind, REDACTED, Redaction};

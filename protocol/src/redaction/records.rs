@@ -112,7 +112,7 @@ classify! { Progress: public(done, total), note => error() }
 classify! { FoundJob:
     public(
         id, queue, handler, tenant, key, priority, state, status, halted, attempts, max_attempts,
-        accepted_ms, due_ms, finished_ms, node,
+        failed_try, accepted_ms, due_ms, finished_ms, node,
     ),
     error => error(),
     waiting => error(),
@@ -165,7 +165,7 @@ classify! { Attention:
 classify! { NodeOverview:
     public(
         links, unlinked, node, state, version, slots, running, succeeded_per_s, failed_per_s, quarantined,
-        reported_ms,
+        reported_ms, drain_limit_ms,
     ),
     last_error => error(),
 }

@@ -45,6 +45,8 @@ pub struct NodeReport {
     pub version: String,
     /// The lease term, which tells a reader when a renewal is overdue.
     pub lease_term_ms: u64,
+    /// How long a drain lets running jobs finish.
+    pub drain_limit_ms: Option<u64>,
     /// The number of jobs that are running.
     pub running: u32,
     /// The period that the counts cover, or zero if all counts are zero.

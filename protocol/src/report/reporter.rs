@@ -49,6 +49,7 @@ pub struct Observed {
 pub struct Reporter {
     version: String,
     lease_term: Duration,
+    drain_limit: Duration,
     started: Instant,
     observed: Instant,
     /// The periods between observations, each with its beginning, oldest first.
@@ -60,10 +61,11 @@ pub struct Reporter {
 
 impl Reporter {
     /// Creates the reporter of a node that starts at `now`.
-    pub fn new(version: &str, lease_term: Duration, now: Instant) -> Self {
+    pub fn new(version: &str, lease_term: Duration, drain_limit: Duration, now: Instant) -> Self {
         Self {
             version: version.into(),
             lease_term,
+            drain_limit,
             started: now,
             observed: now,
             periods: VecDeque::new(),
@@ -107,6 +109,7 @@ impl Reporter {
         let report = NodeReport {
             version: self.version.clone(),
             lease_term_ms: micros(self.lease_term) / 1_000,
+            drain_limit_ms: Some(micros(self.drain_limit) / 1_000),
             running,
             window_ms: if has_rates { micros(window) / 1_000 } else { 0 },
             total,
@@ -179,7 +182,10 @@ mod tests {
     impl Node {
         fn new() -> Self {
             let now = Instant::ZERO;
-            Self { reporter: Reporter::new("1.2.3", Duration::from_secs(15), now), now }
+            Self {
+                reporter: Reporter::new("1.2.3", Duration::from_secs(15), Duration::ZERO, now),
+                now,
+            }
         }
 
         fn observe(&mut self, observed: Observed) -> Option<NodeReport> {

@@ -21,3 +21,10 @@ pub const POLL_MAX: Duration = Duration::from_secs(20);
 pub const STANDBY: Duration = Duration::from_millis(500);
 
 const _: () = assert!(POLL_MAX.as_millis() + 2 * STANDBY.as_millis() < GRACE.as_millis());
+
+/// The number of manual triggers whose request ids a schedule remembers. The record is rewritten
+/// at every tick, so it must stay small.
+pub const REQUESTS_MAX: usize = 16;
+
+/// The maximum length of a trigger's request id. It fits a UUID with a prefix.
+pub const REQUEST_ID_BYTES_MAX: usize = 64;

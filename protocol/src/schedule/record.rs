@@ -129,6 +129,9 @@ pub struct ScheduleRecord {
     /// that run and the existing job with the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate: Option<ScheduleRun>,
+    /// The latest manual triggers that came with a request id, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<(String, ScheduleRun)>,
 }
 
 impl ScheduleRecord {
@@ -150,6 +153,7 @@ impl ScheduleRecord {
                 last_run: None,
                 last_skipped_ms: None,
                 duplicate: None,
+                requests: Vec::new(),
             };
         };
         let old = &stored.definition;
@@ -200,6 +204,19 @@ impl ScheduleRecord {
         } else if self.paused_ms.take().is_some() {
             self.cursor_ms = self.cursor_ms.max(now_ms);
         }
+    }
+
+    /// Returns the run that an earlier trigger with this request id has begun.
+    pub fn requested(&self, request_id: &str) -> Option<ScheduleRun> {
+        self.requests.iter().find(|(id, _)| id == request_id).map(|(_, run)| *run)
+    }
+
+    /// Records a manual trigger, and returns its run. That is `run`, unless a trigger is pending.
+    pub fn request(&mut self, run: ScheduleRun, request_id: Option<&str>) -> ScheduleRun {
+        let run = *self.trigger.get_or_insert(run);
+        self.requests.extend(request_id.map(|id| (id.into(), run)));
+        self.requests.drain(..self.requests.len().saturating_sub(super::bounds::REQUESTS_MAX));
+        run
     }
 
     /// Records the ticks that `plan` skips, and returns the runs to enqueue: first the plan's

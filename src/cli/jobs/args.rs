@@ -353,7 +353,8 @@ pub(crate) struct CancelArgs {
 #[command(
     about = "Summarize permanently failed jobs by error",
     long_about = "Groups dead (permanently failed) jobs by handler and error, largest group first. \
-                  Errors that differ only in numbers or ids are grouped together.",
+                  Errors that differ only in numbers or ids, but not in a status code, are \
+                  grouped together.",
     after_help = "Examples:\n  \
                   meshwork dead --db jobs.db\n  \
                   meshwork jobs --status dead --handler resize  list the individual jobs\n  \

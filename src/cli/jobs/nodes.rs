@@ -41,7 +41,8 @@ pub(crate) struct NodesArgs {
 #[derive(Args, Clone, Debug)]
 #[command(
     about = "Ask a node on any machine to shut down gracefully",
-    long_about = "Asks a node to finish its running jobs and stop, as SIGTERM does. The node \
+    long_about = "Asks a node to stop gracefully, as SIGTERM does. Its running jobs have \
+                  until its drain_limit to finish, and are then aborted. The node \
                   receives the request through the database when it next renews its lease, by \
                   default within 5 s. `meshwork node` then exits with status 0.\n\n\
                   The request cannot be withdrawn. It does not affect the node after a restart.\n\n\

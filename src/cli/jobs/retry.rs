@@ -66,8 +66,8 @@ async fn rewind(admin: Admin<'_>, args: &RetryArgs, how: Rerun<'_>) -> Fallible<
     let mut left = Vec::new();
     let jobs = admin.batches(selection(args), &mut left).await?.concat();
     let (mut queued, mut complaints) = (Vec::new(), explain(args, left).0);
-    let result = admin.rewind_all(jobs, how, args.ids.is_empty(), |result| match result {
-        Ok(job) => queued.push(job),
+    let result = admin.rewind_all(jobs, how, args.ids.is_empty(), |job, result| match result {
+        Ok(()) => queued.push(job),
         Err(refusal) => complaints.push(refusal.to_string()),
     });
     let result = result.await;

@@ -108,11 +108,16 @@ fn label(bar: &Bar, now_ms: u64) -> String {
             _ => format!("{status} without {events}"),
         }],
         (BarKind::Attempt, Some(node)) => vec![format!("{status} on {node}")],
+        (BarKind::Step, Some(next)) => vec![format!("{status} with {next}")],
         _ => vec![status],
     };
     parts.extend(bar.job.zip(bar.subject.as_ref()).map(|(id, handler)| format!("{handler} {id}")));
     if let Some(left_ms) = bar.due_ms.and_then(|due_ms| due_ms.checked_sub(now_ms)) {
-        let verb = if bar.kind == BarKind::Sleep { "wakes" } else { "times out" };
+        let verb = match bar.kind {
+            BarKind::Sleep => "wakes",
+            BarKind::Step => "runs again",
+            _ => "times out",
+        };
         parts.push(format!("{verb} in {}", length(left_ms)));
     }
     parts.extend(

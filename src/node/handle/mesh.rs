@@ -220,7 +220,7 @@ impl Mesh {
             wired.retention,
         );
         let progress = progress::write(started.progress, wired.progress);
-        let report = report::publish(started.lease_term, wired.report);
+        let report = report::publish(started.lease_term, drain_limit, wired.report);
         let tasks: [LocalBoxFuture<'static, ()>; 5] = [
             Box::pin(prune),
             Box::pin(progress),

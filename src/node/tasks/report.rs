@@ -12,10 +12,15 @@ use meshwork_protocol::store::{StoreError, WriteReport};
 use crate::wiring::node::ReportRecipients;
 
 /// Publishes reports until the store has stopped.
-pub(crate) async fn publish(lease_term: Duration, recipients: ReportRecipients) {
+pub(crate) async fn publish(
+    lease_term: Duration,
+    drain_limit: Duration,
+    recipients: ReportRecipients,
+) {
     let ReportRecipients { write, quarantined, exclusions, identity, table, load, metrics } =
         recipients;
-    let mut reporter = Reporter::new(env!("CARGO_PKG_VERSION"), lease_term, Clock.now());
+    let mut reporter =
+        Reporter::new(env!("CARGO_PKG_VERSION"), lease_term, drain_limit, Clock.now());
     loop {
         let quarantined = match metrics.quarantines.value() {
             0 => Vec::new(),

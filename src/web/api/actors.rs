@@ -2,11 +2,11 @@
 
 use actix_web::http::StatusCode;
 use meshwork_protocol::classify;
-use meshwork_protocol::durable::address;
 use meshwork_protocol::durable::inspect::bounds::PAGE_MAX;
 use meshwork_protocol::durable::inspect::{ActorDetails, ActorError, ActorQuery, ActorVersion};
+use meshwork_protocol::durable::{StoredActor, address, type_of};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::redaction::{REDACTED, Redacted};
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::limits::rules::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -111,13 +111,19 @@ pub(super) async fn replace(call: ApiRequest) -> ApiResult {
     let body = RequestFields::of_body(&call.body, &["version", "format", "state"])?;
     let (expected, format) = (version(&body)?, body.number("format", 0..=u32::MAX)?);
     audit::describe(&call.request, format!("version: {expected}, format: {}", json!(format)));
-    let Body { state } = serde_json::from_slice(&call.body)
+    let Body { mut state } = serde_json::from_slice(&call.body)
         .map_err(|_| body.bad("state", "missing; expected any JSON value"))?;
-    if call.page.access.redaction().is_active() && state.get().contains(&format!("{REDACTED:?}")) {
-        let reason = format!(
-            "contains {REDACTED:?}, which would overwrite a hidden value; give that value, or use `meshwork actor`"
-        );
-        return Err(body.bad("state", reason));
+    let redaction = call.page.access.redaction();
+    if redaction.is_active() {
+        let old = call.page.admin().actor_state(&tenant, &address).await?;
+        let found = ActorVersion::of(&old);
+        if found != expected {
+            return Err(refusal(ActorError::Conflict { expected, found }));
+        }
+        let old = old.record.and_then(|it| serde_json::from_str::<StoredActor>(&it).ok());
+        state = redaction
+            .restore(type_of(&address), old.as_ref().map(|it| &*it.state), &state)
+            .map_err(|error| body.bad("state", error))?;
     }
     let replaced =
         call.page.admin().replace_actor(&tenant, &address, expected, format, &state).await;

@@ -1,7 +1,10 @@
 //! The routes that retry, rewind, cancel, delete and run jobs: one, a selection, or all that match a filter.
 
-use meshwork_actors::admin::Rerun;
-use meshwork_actors::admin::{Admin, Retried, RetrySelection, RewindError};
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use meshwork_actors::admin::{Admin, Rerun, Retried, RetrySelection, RewindError};
+use meshwork_protocol::flow::notes::Amendment;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
@@ -19,7 +22,23 @@ pub(super) const ACTIONS: [BulkAction; 4] =
     [BulkAction::Retry, BulkAction::Cancel, BulkAction::RunNow, BulkAction::Delete];
 
 pub(super) async fn retry(call: ApiRequest) -> ApiResult {
-    ok(Redacted::public(change(&call.page, BulkAction::Retry, call.job()?).await?))
+    let (job, step) = (call.job()?, call.query.text::<String>("step")?);
+    let Some(amendment) = amendment(&call.query, step.as_deref())? else {
+        return ok(Redacted::public(change(&call.page, BulkAction::Retry, job).await?));
+    };
+    rerun(&call.page, job, Rerun::Amended(amendment), "the flow was requeued").await
+}
+
+/// Reads the change to a flow's journal that a retry asks for. `step` is the field of that name.
+fn amendment<'a>(
+    fields: &RequestFields,
+    step: Option<&'a str>,
+) -> Result<Option<Amendment<'a>>, ApiError> {
+    match (step, fields.flag("accept_changes")?) {
+        (Some(_), true) => Err(fields.bad("step", "give either `step` or `accept_changes`")),
+        (Some(step), false) => Ok(Some(Amendment::Reopen(step))),
+        (None, accepts) => Ok(accepts.then_some(Amendment::AcceptChanges)),
+    }
 }
 
 pub(super) async fn retry_dependants(call: ApiRequest) -> ApiResult {
@@ -31,34 +50,38 @@ pub(super) async fn rewind(call: ApiRequest) -> ApiResult {
     let step = body.text::<String>("from")?;
     let step = step.ok_or_else(|| body.bad("from", "missing; expected the name of a step"))?;
     audit::describe(&call.request, body.to_string());
-    call.page.node("rewind flows")?.rewind(job, &step).await.map_err(|error| match error {
+    rerun(&call.page, job, Rerun::From(&step), "the flow was rewound").await
+}
+
+async fn rerun(page: &Shared, job: JobId, how: Rerun<'_>, done: &str) -> ApiResult {
+    page.node("rerun flows")?.admin().rerun(job, how).await.map_err(|error| match error {
         RewindError::Store(error) => error.into(),
         RewindError::NoSuchJob(job) => not_found(job),
         error => ApiError::conflict(error.to_string()),
     })?;
-    call.page.changed();
-    call.page.mark_job(BulkAction::Retry.mark(&[job]));
-    ok(Redacted::public(json!({ "done": "the flow was rewound" })))
+    page.changed();
+    page.mark_job(BulkAction::Retry.mark(&[job]));
+    ok(Redacted::public(with_dependants(page, job, json!({ "done": done })).await))
 }
 
-/// Applies a bulk action to one batch of jobs. With `from`, rewinds the jobs to that step instead.
-async fn apply(
+/// Reruns one batch of flows, and adds the reason for each refusal to `refusals`.
+async fn rerun_batch(
     page: &Shared,
-    action: BulkAction,
-    from: Option<&str>,
+    how: Rerun<'_>,
     is_by_filter: bool,
     jobs: Vec<JobId>,
+    refusals: &RefCell<HashMap<JobId, String>>,
 ) -> StoreResult<Vec<JobId>> {
-    let Some(step) = from else { return page.apply(action, jobs).await };
-    let mut rewound = Vec::new();
-    let done = page
-        .admin()
-        .rewind_all(jobs, Rerun::From(step), is_by_filter, |it| rewound.extend(it))
-        .await;
-    if !rewound.is_empty() {
-        page.mark_job(action.mark(&rewound));
+    let mut changed = Vec::new();
+    let each = |job, result: Result<(), RewindError>| match result {
+        Ok(()) => changed.push(job),
+        Err(refusal) => drop(refusals.borrow_mut().insert(job, refusal.to_string())),
+    };
+    let done = page.admin().rewind_all(jobs, how, is_by_filter, each).await;
+    if !changed.is_empty() {
+        page.mark_job(BulkAction::Retry.mark(&changed));
     }
-    done.map(|()| rewound)
+    done.map(|()| changed)
 }
 
 pub(super) async fn cancel(call: ApiRequest) -> ApiResult {
@@ -75,7 +98,8 @@ pub(super) async fn delete(call: ApiRequest) -> ApiResult {
 }
 
 pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> ApiResult {
-    let body = RequestFields::of_body(&body, &["action", "from", "ids", "filter", "cursor"])?;
+    let known = ["action", "from", "step", "accept_changes", "ids", "filter", "cursor"];
+    let body = RequestFields::of_body(&body, &known)?;
     let action = body.choice("action", &ACTIONS)?;
     let filter = body.object("filter", FILTER)?;
     let filter = filter.map(|it| filter::read(&it, page.access.redaction())).transpose()?;
@@ -87,26 +111,47 @@ pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> 
     if ids.is_some() && cursor.is_some() {
         return Err(body.bad("cursor", "applies only to `filter`; leave it out"));
     }
-    let from = body.text::<String>("from")?;
-    if from.is_some() {
-        if action != BulkAction::Retry {
-            return Err(body.bad("from", "applies only to the action `retry`; leave it out"));
+    let (from, step) = (body.text::<String>("from")?, body.text::<String>("step")?);
+    let how = match (from.as_deref(), amendment(&body, step.as_deref())?) {
+        (Some(_), Some(_)) => {
+            return Err(body.bad("from", "give only one of `from`, `step` and `accept_changes`"));
         }
-        page.node("rewind flows")?;
+        (from, amendment) => from.map(Rerun::From).or(amendment.map(Rerun::Amended)),
+    };
+    if let Some(how) = how {
+        if action != BulkAction::Retry {
+            let field = match how {
+                Rerun::From(_) => "from",
+                Rerun::Amended(Amendment::Reopen(_)) => "step",
+                Rerun::Amended(Amendment::AcceptChanges) => "accept_changes",
+            };
+            return Err(body.bad(field, "applies only to the action `retry`; leave it out"));
+        }
+        page.node("rerun flows")?;
     }
     if action == BulkAction::Delete {
         page.node("delete jobs")?;
     }
     let _admitted = page.admit_searcher()?;
     let _guard = page.bulk.lock().await;
-    let is_by_filter = ids.is_none();
-    let change = |jobs| apply(&page, action, from.as_deref(), is_by_filter, jobs);
+    let (is_by_filter, refusals) = (ids.is_none(), RefCell::default());
+    let change = |jobs| async {
+        match how {
+            Some(how) => rerun_batch(&page, how, is_by_filter, jobs, &refusals).await,
+            None => page.apply(action, jobs).await,
+        }
+    };
     let mut progress = BulkProgress::default();
     if let Some(ids) = ids {
-        progress.add(ids.len(), Admin::in_batches(action, ids, change).await?.len());
+        progress.add(&ids, &Admin::in_batches(action, ids.clone(), change).await?);
     } else if let Some(filter) = filter {
         progress = page.admin().apply_to_query(action, &filter, cursor, change).await?;
     }
+    for job in progress.skipped_jobs.iter_mut().filter(|it| it.reason.is_none()) {
+        job.reason = refusals.borrow_mut().remove(&job.id);
+    }
+    // The changes are committed, so they are reported even if the reasons cannot be read.
+    page.admin().explain_progress(action, &mut progress).await.unwrap_or_default();
     // Invalidate the overview only at the end. A recount after every batch would slow a long action
     // down.
     if progress.next.is_none() {
@@ -115,8 +160,7 @@ pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> 
     ok(Redacted::public(progress))
 }
 
-/// Applies `action` to a job. After a retry, the response includes the number of the job's
-/// cancelled dependants, if it has any.
+/// Applies `action` to a job.
 async fn change(page: &Shared, action: BulkAction, job: JobId) -> Result<Value, ApiError> {
     let (wish, result) = match action {
         BulkAction::Retry => ("retry the job", "was requeued"),
@@ -134,15 +178,19 @@ async fn change(page: &Shared, action: BulkAction, job: JobId) -> Result<Value, 
         )));
     }
     page.changed();
-    let mut answer = done(Ok(format!("the job {result}")))?;
+    let answer = done(Ok(format!("the job {result}")))?;
+    Ok(if action == BulkAction::Retry { with_dependants(page, job, answer).await } else { answer })
+}
+
+/// Adds the number of a requeued job's cancelled dependants to `answer`, if it has any.
+async fn with_dependants(page: &Shared, job: JobId, mut answer: Value) -> Value {
     // The retry is committed, so it is reported even if this count fails.
-    if action == BulkAction::Retry
-        && let Ok(count @ 1..) =
-            page.admin().cancelled_because_of(&[job], LIST_MAX).await.map(|it| it.len())
+    if let Ok(count @ 1..) =
+        page.admin().cancelled_because_of(&[job], LIST_MAX).await.map(|it| it.len())
     {
         answer["dependants"] = count.into();
     }
-    Ok(answer)
+    answer
 }
 
 /// Requeues the jobs that were cancelled because of a job.

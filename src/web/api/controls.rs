@@ -46,10 +46,16 @@ pub(super) async fn limits(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
 }
 
 pub(super) async fn set_limit(call: ApiRequest) -> ApiResult {
-    let known = ["scope", "pattern", "concurrency", "rate", "per_ms", "burst"];
+    let known = ["scope", "pattern", "concurrency", "rate", "per_ms", "burst", "only_new"];
     let body = RequestFields::of_body(&call.body, &known)?;
     audit::describe(&call.request, body.to_string());
     let (target, limit) = (target(&body)?, Some(limit(&body)?));
+    if body.flag("only_new")?
+        && call.page.admin().limits(Some(0)).await?.iter().any(|it| it.target == target)
+    {
+        let reason = format!("{target} has a limit already, so nothing was changed");
+        return Err(ApiError::conflict(reason).of_field("pattern"));
+    }
     let done = format!("the limit of {target} is set");
     call.changed(call.page.admin().set_limit(target, limit).await.map_err(refusal)?, done)
 }
@@ -100,6 +106,6 @@ pub(super) async fn drain(call: ApiRequest) -> ApiResult {
     call.page.changed();
     call.page.mark(format!("node {node} was asked to drain"));
     ok(Redacted::public(
-        json!({ "done": format!("node {node} will finish its running jobs and stop") }),
+        json!({ "done": format!("node {node} will stop, and abort the jobs that outlast its drain limit") }),
     ))
 }

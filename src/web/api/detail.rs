@@ -144,12 +144,26 @@ fn body(stored: &JobWithRelations) -> JobBody<'_> {
         BulkAction::Delete if job.status.is_final() => {
             dependants.iter().all(|it| it.status.is_final())
         }
-        BulkAction::Retry if traced_job.retry_refusal.is_some() => false,
+        BulkAction::Retry
+            if traced_job.retry_refusal.is_some() || traced_job.has_standing_failure =>
+        {
+            false
+        }
         BulkAction::Cancel if traced_job.is_cancelled => false,
         BulkAction::RunNow if awaits_event(waits_for, steps) => false,
         _ => job.allows(*action),
     };
     let mut actions: Vec<_> = ACTIONS.into_iter().filter(is_offered).map(|it| json!(it)).collect();
+    if !stored.is_demo {
+        if !traced_job.trace.retryable_steps.is_empty() {
+            actions.push("retry-step".into());
+        }
+        let has_standing_failure =
+            traced_job.has_standing_failure && traced_job.retry_refusal.is_none();
+        if has_standing_failure || !traced_job.trace.missing_steps.is_empty() {
+            actions.push("accept-changes".into());
+        }
+    }
     // Dependants cannot be retried while this job is dead or cancelled.
     if stored.has_cancelled_dependants
         && !matches!(job.status, JobStatus::Dead | JobStatus::Cancelled)

@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::web::error::ApiError;
 
-/// The only query parameter that takes a list.
+/// The only query parameter that may be repeated.
 const LIST: &str = "status";
 
 /// The members of a JSON object, in their order and with any repetitions.
@@ -142,8 +142,8 @@ impl RequestFields {
         chosen.ok_or_else(|| self.expected(name, format!("one of {}", names.join(", "))))
     }
 
-    /// Reads a filter condition that must be `true` or absent. `false` is rejected, because
-    /// ignoring it would make the filter match more jobs than intended.
+    /// Reads a field that must be `true` or absent. `false` is rejected, because
+    /// ignoring it would make a filter match more jobs than intended.
     pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.given(name) {
             None => Ok(false),

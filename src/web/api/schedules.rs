@@ -24,6 +24,7 @@ mod disabled {
 mod enabled {
     use meshwork_protocol::classify;
     use meshwork_protocol::redaction::Redacted;
+    use meshwork_protocol::schedule::bounds::REQUEST_ID_BYTES_MAX;
     use serde_json::json;
 
     use crate::periodic::admin::{ScheduleAdmin, Triggered};
@@ -67,10 +68,21 @@ mod enabled {
     pub(in crate::web::api) async fn trigger(call: ApiRequest) -> ApiResult {
         let name: String = call.name()?;
         let admin = ScheduleAdmin(call.page.source.store());
-        let triggered = admin.trigger(&name, wake_node(&call)).await.map_err(refusal)?;
+        let id = call.query.text::<String>("request_id")?;
+        if id.as_ref().is_some_and(|id| id.len() > REQUEST_ID_BYTES_MAX) {
+            let reason = format!("at most {REQUEST_ID_BYTES_MAX} bytes are allowed");
+            return Err(call.query.bad("request_id", reason));
+        }
+        let (triggered, is_repeated) =
+            admin.trigger_once(&name, id.as_deref(), wake_node(&call)).await.map_err(refusal)?;
         call.page.changed();
-        call.page.mark_job(format!("schedule {name} was triggered"));
+        if !is_repeated {
+            call.page.mark_job(format!("schedule {name} was triggered"));
+        }
         let done = match triggered {
+            Triggered::Enqueued(job) if is_repeated => {
+                format!("the earlier request has triggered schedule {name} already, as job {job}")
+            }
             Triggered::Duplicate(job) => {
                 format!("schedule {name} enqueued nothing, because job {job} has its unique key")
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::{AttemptError, FoundJob, JobStatus, StepRecord};
 use serde::Serialize;
@@ -14,6 +15,9 @@ pub(super) struct TimelineEvent<'a> {
     event: &'static str,
     node: Option<&'a NodeId>,
     attempt: Option<u32>,
+    /// The step whose tries `attempt` counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<String>,
     text: Option<&'a str>,
 }
 
@@ -34,14 +38,26 @@ pub(super) fn of<'a>(
             _ => return None,
         };
         let attempt = attempts.get(&*bar.name).copied();
-        Some(TimelineEvent { at_ms, event, node: None, attempt, text: Some(&*bar.name) })
+        Some(TimelineEvent {
+            at_ms,
+            event,
+            node: None,
+            attempt,
+            step: None,
+            text: Some(&*bar.name),
+        })
     });
-    let failures = errors.iter().map(|failure| TimelineEvent {
-        at_ms: failure.at_ms,
-        event: "failed",
-        node: Some(&failure.node),
-        attempt: Some(failure.attempt),
-        text: Some(&failure.error),
+    let failures = errors.iter().map(|failure| {
+        let (step, attempt) =
+            StepBackoff::failed_try(&failure.error).map(|it| (it.step, it.attempt)).unzip();
+        TimelineEvent {
+            at_ms: failure.at_ms,
+            event: "failed",
+            node: Some(&failure.node),
+            attempt: attempt.or(Some(failure.attempt)),
+            step,
+            text: Some(&failure.error),
+        }
     });
     let mut history: Vec<_> = steps.chain(failures).collect();
     history.sort_by_key(|event| event.at_ms);
@@ -53,6 +69,7 @@ pub(super) fn of<'a>(
         event: job.status.name(),
         node: job.node.as_ref(),
         attempt: Some(job.attempts).filter(|attempts| *attempts > 0),
+        step: None,
         // A dead job's error usually repeats the error of its last failure. Omit the error in that
         // case.
         text: job.error.as_deref().filter(|it| errors.last().is_none_or(|last| last.error != *it)),

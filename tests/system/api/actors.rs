@@ -160,7 +160,7 @@ async fn http_api_paginates_actors_and_rejects_invalid_changes() {
         (400, "version", put, json!({ "version": 2, "state": 1 })),
         (409, "version", put, json!({ "version": "2", "state": null })),
         (400, "state", put, json!({ "version": version })),
-        (400, "state", put, json!({ "version": version, "state": { "pin": "[redacted]" } })),
+        (400, "state", put, json!({ "version": version, "state": { "total": "[redacted]" } })),
         (413, "state", put, json!({ "version": version, "state": "x".repeat(1 << 20) })),
         (400, "format", "PUT /actors/wallet/a?tenant=acme", json!({ "version": "0", "state": 1 })),
     ] {

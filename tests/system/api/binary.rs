@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use super::client::{Api, NO_JOB, Response, column, text};
-use super::contract::CONTRACT;
+use super::contract::{CONTRACT, with_required_query};
 
 const NODE: &str = "node --id a --bind 127.0.0.1:0 --http 127.0.0.1:0";
 
@@ -149,7 +149,7 @@ async fn demo_rejects_api_changes_that_would_break_the_check_of_its_results() {
     api.until("GET /jobs?limit=1", "/jobs/0/status", "succeeded").await;
     let job = text(&api.ok("GET /jobs?limit=1").await["jobs"][0]["id"]);
     for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
-        api.ok(&route.replace("{id}", &job)).await;
+        api.ok(&with_required_query(route).replace("{id}", &job)).await;
     }
     api.expect(409, "POST /jobs", r#"{"handler":"digest"}"#).await;
     api.expect(409, "POST /jobs/bulk", r#"{"action":"delete","filter":{}}"#).await;

@@ -94,6 +94,11 @@ impl Contract {
     }
 }
 
+/// Adds the query parameters without which a `GET` route is refused. `{id}` stands for a job's id.
+pub(super) fn with_required_query(route: &str) -> String {
+    route.replace("/jobs/lookup", "/jobs/lookup?ids={id}")
+}
+
 fn resolved<'a>(value: &'a Value, file: &'a Value) -> &'a Value {
     value["$ref"].as_str().map_or(value, |target| file.pointer(&target[1..]).unwrap())
 }

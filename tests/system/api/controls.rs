@@ -45,6 +45,9 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
             has_changed
         );
     }
+    let other =
+        json!({ "scope": "key", "pattern": "partner/*", "concurrency": 9, "only_new": true });
+    assert_eq!(api.expect(409, "PUT /limits", &other.to_string()).await["field"], "pattern");
     let listed = api.ok("GET /limits").await;
     for (field, value) in limit.as_object().unwrap() {
         assert_eq!(column(&listed["limits"], field), json!([value]));
@@ -70,6 +73,18 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
     assert!(api.ok("GET /schedules").await["schedules"][0]["paused_ms"].is_u64());
     let run = text(&api.ok("POST /schedules/new%2Fyear/trigger").await["job"]);
     assert_eq!(api.outcome(&run).await["result"], "tick");
+    let trigger = async |id| {
+        text(&api.ok(&format!("POST /schedules/new%2Fyear/trigger?request_id={id}")).await["job"])
+    };
+    let (first, second) = (trigger("a").await, trigger("b").await);
+    assert!(first != run && first != second);
+    assert_eq!([trigger("a").await, trigger("b").await], [first, second]);
+    api.expect(
+        400,
+        &format!("POST /schedules/new%2Fyear/trigger?request_id={}", "a".repeat(65)),
+        "",
+    )
+    .await;
     assert_eq!(api.ok("POST /schedules/new%2Fyear/resume").await["changed"], true);
     api.expect(404, "POST /schedules/old/pause", "").await;
 }

@@ -96,7 +96,16 @@ async fn retry_the_dead_jobs_of_one_tenant(api: &Api) {
 
     let selection = json!({ "action": "delete", "ids": [later, other, NO_JOB] }).to_string();
     let progress = api.expect(200, "POST /jobs/bulk", &selection).await;
-    assert_eq!(progress, json!({ "changed": 2, "skipped": 1, "next": null }));
+    let mut deleted = [later, other];
+    deleted.sort();
+    let skipped = json!([{ "id": NO_JOB, "reason": "it was not found" }]);
+    assert_eq!(
+        progress,
+        json!({ "changed": 2, "skipped": 1, "changed_jobs": deleted, "skipped_jobs": skipped, "next": null })
+    );
+    let found = api.ok(&format!("GET /jobs/lookup?ids={},{NO_JOB},{}", acme[1], acme[0])).await;
+    assert_eq!(column(&found["jobs"], "id"), json!([acme[1], acme[0]]));
+    api.expect(400, "GET /jobs/lookup", "").await;
     assert_eq!(api.bulk("cancel", json!({ "queue": "pay" }), Value::Null).await, 3);
     assert_eq!(api.find("status=cancelled&queue=pay").await, acme);
 }

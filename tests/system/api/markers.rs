@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tracing_subscriber::prelude::*;
 
 use super::client::{Api, text};
-use super::contract::CONTRACT;
+use super::contract::{CONTRACT, with_required_query};
 use super::shop::{Echo, Shop, echo};
 
 /// The prefix of every marker. It has no digits, because error grouping replaces digits with a
@@ -284,7 +284,7 @@ async fn plant(Shop { api, mesh, .. }: &Shop) {
 
 /// Returns the requests to a route for each of `jobs`, or for each actor.
 fn requests(route: &str, jobs: &[String]) -> Vec<String> {
-    let route = route.replace("{name}", "vault");
+    let route = with_required_query(route).replace("{name}", "vault");
     let mut all: Vec<_> = match route.contains("{id}") {
         true => jobs.iter().map(|job| route.replace("{id}", job)).collect(),
         false => ["good", "bad"].iter().map(|key| route.replace("{key}", key)).collect(),

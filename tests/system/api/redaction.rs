@@ -6,7 +6,7 @@ use meshwork_test_support::postgres::Server;
 use serde_json::{Value, json};
 
 use super::client::{column, text};
-use super::contract::CONTRACT;
+use super::contract::{CONTRACT, with_required_query};
 use super::shop::Shop;
 
 const SECRET: &str = "hunter2";
@@ -28,7 +28,7 @@ async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
         let again = json!({ "handler": "echo", "arguments": job["arguments"], "id": id });
         shown.push(api.expect(200, "POST /jobs", &again.to_string()).await);
         for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
-            shown.push(api.ok(&route.replace("{id}", &id)).await);
+            shown.push(api.ok(&with_required_query(route).replace("{id}", &id)).await);
         }
         detail = api.ok(&format!("GET /jobs/{id}")).await;
         let stored = shop.mesh.job_details(id.parse().unwrap()).await.unwrap().unwrap();
@@ -95,7 +95,7 @@ async fn decoding_error_stores_no_value_and_its_path_is_hidden() {
         api.until("GET /nodes", "/nodes/0/last_error", format!("count: {HIDDEN}")).await;
         let mut shown = Vec::new();
         for route in CONTRACT.routes.iter().filter(|route| route.starts_with("GET")) {
-            shown.push(api.ok(&route.replace("{id}", &id)).await);
+            shown.push(api.ok(&with_required_query(route).replace("{id}", &id)).await);
         }
         for body in shown {
             assert!(!body.to_string().contains("invalid type"), "{body}");

@@ -112,7 +112,7 @@ async fn check(dir: &ShellDir, db: &str) {
     // A flow that was resumed after a bulk rewind had listed it is left alone.
     let admin = meshwork_actors::admin::Admin::new(client.store(), None);
     admin
-        .rewind_all(vec![id(1)], meshwork_actors::admin::Rerun::From("quote"), true, |it| {
+        .rewind_all(vec![id(1)], meshwork_actors::admin::Rerun::From("quote"), true, |_, it| {
             assert!(it.is_err());
         })
         .await

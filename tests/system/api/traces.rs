@@ -112,6 +112,33 @@ async fn check_stops(api: &Api) {
     }
 }
 
+#[test_macros::actix]
+async fn retry_runs_a_named_step_again_or_accepts_changed_code() {
+    let Shop { api, .. } = &serve(Store::memory()).await;
+    let id = text(&api.run(json!({ "handler": "parcel", "arguments": "late" })).await["id"]);
+    let job = api.ok(&format!("GET /jobs/{id}")).await;
+    assert_eq!(job["actions"], json!(["delete", "retry-step", "accept-changes"]));
+    assert_eq!(job["trace"]["retryable_steps"], json!(["ship"]));
+    for (status, query) in [
+        (409, ""),
+        (409, "?step=notify"),
+        (400, "?step=ship&accept_changes=true"),
+        (400, "?accept_changes=false"),
+        (200, "?step=ship"),
+        (200, "?accept_changes=true"),
+    ] {
+        api.expect(status, &format!("POST /jobs/{id}/retry{query}"), "").await;
+        assert_eq!(api.outcome(&id).await["status"], "dead");
+    }
+
+    let bulk = |action, step| json!({ "action": action, "step": step, "ids": [id] }).to_string();
+    assert_eq!(api.expect(400, "POST /jobs/bulk", &bulk("cancel", "ship")).await["field"], "step");
+    let refused = api.expect(200, "POST /jobs/bulk", &bulk("retry", "notify")).await;
+    assert!(text(&refused["skipped_jobs"][0]["reason"]).contains("no failed step"), "{refused}");
+    let done = api.expect(200, "POST /jobs/bulk", &bulk("retry", "ship")).await;
+    assert_eq!(done["changed_jobs"], json!([id]));
+}
+
 async fn serve(store: Store) -> Shop {
     let node =
         Mesh::builder("a").status_socket(None).store(store).job(order).job(part).job(shipment);

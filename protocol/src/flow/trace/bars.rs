@@ -24,6 +24,11 @@ pub struct Trace {
     pub compensations: usize,
     /// The number of unfinished children that a cancellation would cancel.
     pub attached_children: usize,
+    /// The failed steps that an operator can [run again](crate::flow::notes::Amendment::Reopen).
+    pub retryable_steps: Vec<Arc<str>>,
+    /// The stored steps for whose absence from the code the flow has stopped. An operator can
+    /// [accept](crate::flow::notes::Amendment::AcceptChanges) that.
+    pub missing_steps: Vec<Arc<str>>,
     /// Whether the mailbox has more entries than the trace covers.
     pub cut_short: bool,
     /// The state of each child, by its id.
@@ -32,7 +37,7 @@ pub struct Trace {
 }
 
 classify! { Trace:
-    public(stop, compensations, attached_children, cut_short, child_states),
+    public(stop, compensations, attached_children, retryable_steps, missing_steps, cut_short, child_states),
     bars => nested(),
 }
 
@@ -131,19 +136,20 @@ impl BarStatus {
 pub struct Bar {
     /// The kind of the bar.
     pub kind: BarKind,
-    /// The name of the step or signal. For an attempt, this is its number. For a child, it is the
-    /// child's number among its siblings.
+    /// The name of the step or signal. For an attempt, this is its number, after the step's name if
+    /// it is a try of a step. For a child, it is the child's number among its siblings.
     pub name: Arc<str>,
     /// The outcome. A bar for several children has the status that sorts first among them.
     pub status: BarStatus,
-    /// The events that a wait awaits, the handler of a job, or the node of an attempt.
+    /// The events that a wait awaits, the handler of a job, the node of an attempt, or the next
+    /// try of a step.
     pub subject: Option<String>,
     /// The start time. It equals the end time if the bar has no duration, or the duration is
     /// unknown.
     pub start_ms: u64,
     /// The end, unless the bar is in progress.
     pub end_ms: Option<u64>,
-    /// When a sleep ends, a wait times out or the deadline passes.
+    /// When a sleep ends, a wait times out, a step is tried again or the deadline passes.
     pub due_ms: Option<u64>,
     /// The job id of the child or compensation, as long as that job is in the store.
     pub job: Option<JobId>,

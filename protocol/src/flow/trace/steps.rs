@@ -10,9 +10,9 @@ use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedVa
 use super::family::{FamilyBars, arrival};
 use crate::flow::failed_step::FailedStep;
 use crate::flow::notes::DEADLINE_STEP;
-use crate::flow::notes::{LocatedStep, UNFINISHED, located};
-use crate::job::JobState;
-use crate::job::encoding::MailKind;
+use crate::flow::notes::{LocatedStep, NoteHistory, UNFINISHED, located};
+use crate::job::encoding::{FailedTry, MailKind, StepBackoff};
+use crate::job::{JobState, retries};
 use crate::sort::OrderBy;
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::inspect::bounds::TRACED_MAIL_MAX;
@@ -25,6 +25,8 @@ use crate::store::{AttemptError, JobSummary, StepRecord};
 pub struct Recording<'a> {
     /// The flow's job.
     pub job: &'a JobSummary,
+    /// Whether the flow is halted. An inspection removes that from `job`.
+    pub is_halted: bool,
     /// The number of the current run, from 1.
     pub run: u32,
     /// The stored steps, with the batches of notes.
@@ -52,10 +54,13 @@ impl Recording<'_> {
             (FamilyBars::new(&self.job.handler, self.mailbox, self.steps), located(self.steps));
         let rewinds = self.rewinds(&steps, &family);
         let (mut bars, mut names, mut at_ms) = (Vec::new(), IndexSet::new(), 0);
-        for LocatedStep { step, rewinds_from, work, .. } in &steps {
+        for LocatedStep { step, position, rewinds_from, work } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
             let (mut bar, registration) = self.step(step, &family);
+            if step.error.is_some() && step.wakes_in.is_some() {
+                self.add_next_try(&mut bar, &self.steps[*position]);
+            }
             if let Some(work) = work {
                 // Cap the end at the time when the step was stored, because the node's clock may be
                 // ahead of the store's.
@@ -89,6 +94,8 @@ impl Recording<'_> {
             stop: self.stop(&steps),
             compensations: self.mailbox.iter().filter(is_registered).count(),
             attached_children: self.mailbox.iter().filter(|it| it.is_attached).count(),
+            retryable_steps: self.retryable_steps(&steps),
+            missing_steps: self.missing_steps(),
             cut_short: self.mailbox.len() >= TRACED_MAIL_MAX,
             child_states: self
                 .mailbox
@@ -96,6 +103,43 @@ impl Recording<'_> {
                 .filter_map(|it| Some((it.id.clone(), it.state?)))
                 .collect(),
         }
+    }
+
+    /// Marks the bar of a step that waits in `backoff`, unless its flow has stopped.
+    fn add_next_try(&self, bar: &mut Bar, backoff: &StepRecord) {
+        if self.job.state.is_final() || self.is_halted {
+            return;
+        }
+        let next = |it: FailedTry| retries::out_of(it.attempt.saturating_add(1), it.max_attempts);
+        let next = bar.error.as_deref().and_then(StepBackoff::failed_try).map(next);
+        // A step that has snoozed has not failed.
+        bar.status = if next.is_some() { BarStatus::Retrying } else { BarStatus::Waiting };
+        bar.subject = next.map(|next| format!("attempt {next}"));
+        (bar.end_ms, bar.due_ms) = (None, self.times.get(&backoff.name).and_then(|it| it.wake_ms));
+    }
+
+    fn can_be_amended(&self) -> bool {
+        let has_failed = matches!(self.job.state, JobState::Dead | JobState::Cancelled);
+        (has_failed || self.is_halted) && !self.is_retry_refused
+    }
+
+    fn retryable_steps(&self, steps: &[LocatedStep]) -> Vec<Arc<str>> {
+        let has_failed = |step: &&StepRecord| {
+            step.wakes_in.is_none() && step.error.as_deref().is_some_and(|it| it != UNFINISHED)
+        };
+        let failed = steps.iter().map(|it| &it.step).filter(has_failed);
+        let names: IndexSet<_> = failed.map(|step| step.name.clone()).collect();
+        names.into_iter().filter(|_| self.can_be_amended()).collect()
+    }
+
+    fn missing_steps(&self) -> Vec<Arc<str>> {
+        let Some(error) = self.job.error.as_deref().filter(|_| self.can_be_amended()) else {
+            return Vec::new();
+        };
+        // The note remains after the code has been corrected, so check that it explains this stop.
+        let steps = NoteHistory::of(self.steps).unrequested;
+        let is_cause = steps.iter().any(|step| error.contains(&format!("step `{step}`")));
+        if is_cause { steps } else { Vec::new() }
     }
 
     /// Returns the bar of a step, and a second bar if the step registered a compensation after its
@@ -224,11 +268,13 @@ impl Recording<'_> {
     fn attempt(&self, failure: &AttemptError) -> Bar {
         let AttemptError { at_ms, attempt, node, error } = failure;
         let started = self.attempts.iter().find(|it| it.ended_ms == Some(*at_ms));
+        let name = StepBackoff::failed_try(error)
+            .map_or_else(|| format!("#{attempt}"), |it| format!("{} #{}", it.step, it.attempt));
         Bar {
             start_ms: started.and_then(|it| it.started_ms).unwrap_or(*at_ms),
             subject: Some(node.to_string()),
             error: Some(error.clone()),
-            ..Bar::moment(BarKind::Attempt, &format!("#{attempt}"), BarStatus::Failed, *at_ms)
+            ..Bar::moment(BarKind::Attempt, &name, BarStatus::Failed, *at_ms)
         }
     }
 
@@ -324,6 +370,7 @@ mod tests {
         let job = summary(state);
         let recording = Recording {
             job: &job,
+            is_halted: false,
             run,
             steps,
             times: &BTreeMap::new(),

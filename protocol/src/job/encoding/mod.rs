@@ -128,6 +128,26 @@ impl StepBackoff {
     pub fn matches(error: &str) -> bool {
         error.starts_with(Self::BEFORE_NAME) && error.contains(Self::AFTER_NAME)
     }
+
+    /// Returns the try that `error` describes, if it [matches](Self::matches).
+    pub fn failed_try(error: &str) -> Option<FailedTry> {
+        let (step, rest) = error.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
+        let mut numbers = rest.split_once(')')?.0.split(" of ").map(str::parse);
+        let attempt = numbers.next()?.ok()?;
+        let max_attempts = numbers.next().unwrap_or(Ok(super::retries::UNCOUNTED)).ok()?;
+        Some(FailedTry { step: step.into(), attempt, max_attempts })
+    }
+}
+
+/// A failed try of a step. A step counts its own tries, which use none of its flow's attempts.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct FailedTry {
+    /// The name of the step.
+    pub step: String,
+    /// The number of the try, from 1.
+    pub attempt: u32,
+    /// The step's limit of tries, or [`UNCOUNTED`](super::retries::UNCOUNTED).
+    pub max_attempts: u32,
 }
 
 /// A job that died of a panic or of undecodable arguments, and not of an error that it returned.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::phrases::{COMMAND_LEADS, LEADS};
-use super::{Halted, MailKind, Suspension, TimerOrigin, Unreadable};
+use super::{FailedTry, Halted, MailKind, StepBackoff, Suspension, TimerOrigin, Unreadable};
 use crate::job::JobState;
 use crate::store::flows::mailbox::{Arrival, MailSource};
 use crate::store::inspect::search::before_quotes;
@@ -100,4 +100,14 @@ fn phrases_that_precede_quoted_data_are_frozen() {
     ];
     assert_eq!(LEADS, leads);
     assert_eq!(COMMAND_LEADS, command_leads);
+}
+
+#[test]
+fn failed_try_is_read_back_from_its_error() {
+    for max_attempts in [5, crate::job::retries::UNCOUNTED] {
+        let error = StepBackoff::error("pay (eu)", 3, max_attempts, "busy (attempt 1 of 2)");
+        let expected = FailedTry { step: "pay (eu)".into(), attempt: 3, max_attempts };
+        assert_eq!(StepBackoff::failed_try(&error), Some(expected));
+    }
+    assert_eq!(StepBackoff::failed_try("busy (attempt 1 of 2)"), None);
 }

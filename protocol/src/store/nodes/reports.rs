@@ -135,6 +135,10 @@ pub struct NodeStatus {
     #[doc(hidden)]
     #[serde(skip)]
     pub lease_term: Option<Duration>,
+    /// The node's `drain_limit` in milliseconds, if it has reported.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub drain_limit_ms: Option<u64>,
     /// The jobs that the node does not start for now.
     #[doc(hidden)]
     #[serde(skip)]
@@ -275,6 +279,7 @@ impl NodeRow<'_> {
             links: report.links,
             unlinked: report.unlinked,
             lease_term: (report.lease_term_ms > 0).then_some(term),
+            drain_limit_ms: report.drain_limit_ms,
             exclusions: if state == NodeState::Unreachable {
                 Vec::new()
             } else {

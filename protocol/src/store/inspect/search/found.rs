@@ -1,5 +1,6 @@
 //! The jobs that a search returns.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -7,7 +8,9 @@ use serde::Serialize;
 use super::cursor::SearchCursor;
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::JobState;
+use crate::job::encoding::{FailedTry, StepBackoff};
 use crate::options::EnqueueOptions;
+use crate::store::inspect::bounds::LIST_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::jobs::bulk::BulkAction;
@@ -71,6 +74,10 @@ pub struct FoundJob {
     /// The maximum number of attempts, including the first. It is `UNCOUNTED` if the job is retried for
     /// a time instead.
     pub max_attempts: u32,
+    /// The latest try of the step that this flow waits to try again.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_try: Option<FailedTry>,
     /// The time at which the job was accepted, in milliseconds since the Unix epoch.
     pub accepted_ms: u64,
     /// The time at which the job becomes or last became due, in milliseconds since the Unix epoch.
@@ -110,6 +117,9 @@ impl From<Hit> for FoundJob {
         let status = JobStatus::of(job.state, readiness);
         let halted = job.is_halted();
         let is_blocked = status == JobStatus::Scheduled && readiness == Readiness::Blocked;
+        let backs_off = matches!(status, JobStatus::Retrying | JobStatus::Due) && !halted;
+        let failed_try =
+            job.error.as_deref().filter(|_| backs_off).and_then(StepBackoff::failed_try);
         Self {
             id: job.id,
             queue,
@@ -123,6 +133,7 @@ impl From<Hit> for FoundJob {
             waiting: waiting.filter(|_| status == JobStatus::Scheduled),
             attempts: job.attempts,
             max_attempts: job.max_attempts,
+            failed_try,
             accepted_ms: job.accepted_ms,
             due_ms: (!is_blocked && !halted && status != JobStatus::Cancelled).then_some(due_ms),
             finished_ms: job.finished_ms,
@@ -166,15 +177,40 @@ pub struct BulkProgress {
     pub changed: u64,
     /// The number of jobs that the store did not change.
     pub skipped: u64,
+    /// The first [`LIST_MAX`] jobs that were changed.
+    pub changed_jobs: Vec<JobId>,
+    /// The first [`LIST_MAX`] jobs that were skipped.
+    pub skipped_jobs: Vec<SkippedJob>,
     /// The cursor that continues the action, or `None` if it is complete.
     pub next: Option<SearchCursor>,
 }
 
+/// A job that a bulk action has not changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SkippedJob {
+    /// The id of the job.
+    pub id: JobId,
+    /// The reason, such as "it has succeeded", if it is known.
+    pub reason: Option<String>,
+}
+
 impl BulkProgress {
-    /// Adds a batch that has changed `changed` out of `asked` jobs.
-    pub fn add(&mut self, asked: usize, changed: usize) {
-        self.changed += changed as u64;
-        self.skipped += asked.saturating_sub(changed) as u64;
+    /// Adds a batch that has changed `changed` out of the `asked` jobs.
+    pub fn add(&mut self, asked: &[JobId], changed: &[JobId]) {
+        self.changed += changed.len() as u64;
+        self.changed_jobs.extend(changed.iter().take(LIST_MAX - self.changed_jobs.len()));
+        let mut seen: HashSet<_> = changed.iter().collect();
+        for job in asked.iter().filter(|job| seen.insert(*job)) {
+            self.skip(*job, None);
+        }
+    }
+
+    /// Adds a job that was skipped.
+    pub fn skip(&mut self, id: JobId, reason: Option<String>) {
+        self.skipped += 1;
+        if self.skipped_jobs.len() < LIST_MAX {
+            self.skipped_jobs.push(SkippedJob { id, reason });
+        }
     }
 }
 

@@ -17,6 +17,12 @@ const MASK: char = '#';
 /// The maximum number of characters of an error that a group's search text quotes. It keeps that
 /// text within 256 bytes.
 const SEARCH_CHARS_MAX: usize = 56;
+/// The endings of the words that introduce a code, as in `status 404`, `statusCode=503` and
+/// `os error 28`.
+const CODE_LEADS: [&str; 9] =
+    ["status", "code", "error", "errno", "http", "sqlstate", "signal", "returned", "responded"];
+/// The maximum length of a code, which is that of a SQLSTATE. A longer word is an id.
+const CODE_BYTES_MAX: usize = 5;
 /// Precedes the [`GroupId`] at the end of an error filter.
 const GROUP_TAG: &str = " error-group:";
 
@@ -45,13 +51,13 @@ impl GroupId {
     }
 }
 
-/// The jobs of one handler whose errors differ only in numbers and ids.
+/// The jobs of one handler whose errors differ only in numbers and ids, but not in a status code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ErrorGroup {
     /// The handler of the jobs.
     pub handler: HandlerName,
-    /// The error, with `#` for each word that has a digit.
+    /// The error, with `#` for each word that has a digit and is not a code.
     pub error: String,
     /// The error filter that narrows the search to exactly this group: a text that all of its errors
     /// contain, followed by the id of the group.
@@ -132,16 +138,41 @@ impl Grouper {
     }
 }
 
-/// Masks each word of an error that has a digit.
+/// Returns `true` if `word` names the kind of a failure, and not its object. `previous` is the word
+/// before it, and `rest` the text after it.
+///
+/// A doubtful word counts as a code, because an action on two merged groups changes jobs that were
+/// not meant, while a split group only takes a second action.
+fn is_code(previous: &str, word: &str, rest: &str) -> bool {
+    let next = |is_wanted: fn(char) -> bool, separators: &[char]| {
+        rest.strip_prefix(separators).is_some_and(|it| it.starts_with(is_wanted))
+    };
+    // Addresses, dates and decimals consist of several words.
+    if word.len() > CODE_BYTES_MAX || next(|c| c.is_ascii_digit(), &['.', ':', '-']) {
+        return false;
+    }
+    let is_status_line =
+        matches!(word.parse(), Ok(400..600_u32)) && next(char::is_uppercase, &[' ']);
+    let previous = previous.to_ascii_lowercase();
+    is_status_line || CODE_LEADS.iter().any(|lead| previous.ends_with(lead))
+}
+
+/// Masks each word of an error that has a digit and is not a code.
 fn outline(error: &str) -> String {
-    let mut outline = String::new();
+    let (mut outline, mut previous, mut rest) = (String::new(), "", error);
     for piece in error.split_inclusive(|c: char| !c.is_alphanumeric()) {
         let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
-        if word.contains(|c: char| c.is_ascii_digit()) {
+        if word.contains(|c: char| c.is_ascii_digit())
+            && !is_code(previous, word, &rest[word.len()..])
+        {
             outline.push(MASK);
             outline.push_str(&piece[word.len()..]);
         } else {
             outline.push_str(piece);
+        }
+        rest = &rest[piece.len()..];
+        if !word.is_empty() {
+            previous = word;
         }
     }
     outline
@@ -170,5 +201,19 @@ mod tests {
         assert_ne!(outline("no answer"), outline("an answer"));
         assert_eq!(outline("é7 ü"), "# ü");
         assert_eq!([longest_literal(&one), longest_literal("#")], ["no answer from", ""]);
+    }
+
+    #[test]
+    fn codes_are_not_masked() {
+        for (error, expected) in [
+            ("order 404: status 503", "order #: status 503"),
+            (r#"{"statusCode": 429, "id": 7}"#, r#"{"statusCode": 429, "id": #}"#),
+            ("HTTP/1.1 502 Bad Gateway", "HTTP/#.# 502 Bad Gateway"),
+            ("disk 2 is full (os error 28)", "disk # is full (os error 28)"),
+            ("SQLSTATE 40P01", "SQLSTATE 40P01"),
+            ("error: 10.0.0.1 refused code 8f3a9c01", "error: #.#.#.# refused code #"),
+        ] {
+            assert_eq!(outline(error), expected);
+        }
     }
 }

@@ -17,6 +17,7 @@ fn report() -> NodeReport {
     NodeReport {
         version: "1.2.3".into(),
         lease_term_ms: 30_000,
+        drain_limit_ms: Some(30_000),
         running: 2,
         window_ms: 2_000,
         total: counts(40, 8),
