@@ -2,16 +2,17 @@
 
 use meshwork::actors::ActorVersion;
 use meshwork::prelude::*;
+use meshwork::web::Access;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::store::actors::state::State;
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
 use serde::{Deserialize, Serialize};
 
-use super::shop::{LATER, node, open};
+use super::shop::{LATER, node, open, open_with};
 
 #[derive(Default, Serialize, Deserialize)]
-struct Account {
+pub(super) struct Account {
     balance: u64,
 }
 
@@ -20,7 +21,7 @@ impl DurableActor for Account {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Deposit(u64);
+pub(super) struct Deposit(u64);
 
 impl Job for Deposit {
     const NAME: &'static str = "deposit";
@@ -117,6 +118,35 @@ async fn an_unreadable_actor_is_found_and_repaired() {
     tab.confirm("Delete the state").await;
     tab.shows("#actor", "has no state").await;
     tab.shows("#actor-timers", "No timer").await;
+    tab.close().await;
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Customer {
+    city: String,
+    pin: u64,
+}
+
+impl DurableActor for Customer {
+    const NAME: &'static str = "customer";
+}
+
+#[test_macros::actix]
+async fn editing_a_partly_redacted_state_keeps_its_hidden_fields() {
+    let mesh = node("a").start().await.unwrap();
+    let (tenant, pin) = (Tenant::default_tenant(), u64::MAX);
+    let customer = |city: &str| Customer { city: city.into(), pin };
+    mesh.replace_actor(&tenant, "ada", ActorVersion::NONE, &customer("Lodnon")).await.unwrap();
+    let (tab, _page) = open_with(&mesh, Access::local().redact_fields(["pin"])).await;
+
+    tab.go("actors/customer%2Fada").await;
+    tab.press("#replace").await;
+    tab.until("$('textarea')?.value.includes('[redacted]')").await;
+    tab.value("$('textarea').value = $('textarea').value.replace('Lodnon', 'London')").await;
+    tab.confirm("Replace the state").await;
+    tab.shows("#actor pre", "London").await;
+    tab.shows("#actor pre", "[redacted]").await;
+    assert_eq!(mesh.actor_state(&tenant, "ada").await.unwrap(), Some(customer("London")));
     tab.close().await;
 }
 

@@ -1,10 +1,10 @@
-//! Tests the views of limits and schedules.
+//! Tests the controls of limits, schedules, queues and nodes.
 
 use std::time::Duration;
 
 use meshwork::admin::JobState;
 use meshwork::limits::LimitTarget;
-use meshwork::{Limit, Schedule};
+use meshwork::{Limit, Schedule, Store};
 
 use super::shop::{charge, node, open, until_stored};
 
@@ -23,6 +23,18 @@ async fn limits_are_added_edited_and_removed() {
     tab.write("dialog [name=pattern]", "mail/*").await;
     tab.shows("#limit-list", "queuemail/*3").await;
     assert_eq!(stored().await, [(LimitTarget::queue("mail/*"), Limit::new().concurrency(3))]);
+
+    // Adding the same pattern again changes nothing, and offers to edit the limit.
+    tab.press("#limit-list .bar button").await;
+    tab.until("$('dialog')").await;
+    tab.value("$('dialog [name=concurrency]').value = 9").await;
+    tab.write("dialog [name=pattern]", "mail/*").await;
+    tab.shows("dialog [role=alert]", "has a limit already").await;
+    assert_eq!(stored().await, [(LimitTarget::queue("mail/*"), Limit::new().concurrency(3))]);
+    assert!(tab.errors().iter().all(|it| it.contains("409")));
+    tab.press("dialog [role=alert] button").await;
+    tab.until("$('dialog [name=concurrency]')?.value == 3").await;
+    tab.confirm("Limit of queue mail/*").await;
 
     // A refused value keeps the dialog open, with the other values as they were.
     tab.press("[aria-label='Edit limit of queue mail/*']").await;
@@ -62,5 +74,75 @@ async fn schedules_are_triggered_paused_and_resumed() {
     until_stored(&mesh, 1, JobState::Succeeded).await;
     tab.press("[data-title='Last run'] a").await;
     tab.shows("#job h2", "charge succeeded").await;
+    tab.close().await;
+}
+
+/// A script that delivers the next two triggers, but loses their responses.
+const LOSE_RESPONSES: &str = "((real, left) => window.fetch = async (url, options) => {
+    const response = await real(url, options);
+    if (url.includes('/trigger') && left-- > 0) throw new TypeError('lost');
+    return response;
+})(fetch, 2)";
+
+#[test_macros::actix]
+async fn trigger_that_is_repeated_after_a_lost_response_enqueues_one_job() {
+    const TRIGGER: &str = "[aria-label='Trigger schedule leap']";
+    let mesh = node("a").start().await.unwrap();
+    mesh.add_schedule("leap", Schedule::cron("0 0 29 2 *").unwrap(), charge("ada")).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.view("schedules").await;
+    tab.value(LOSE_RESPONSES).await;
+
+    for closes_dialog in [true, false] {
+        tab.press(TRIGGER).await;
+        tab.press("#confirm").await;
+        tab.shows("dialog [role=alert]", "It is safe to confirm again").await;
+        if closes_dialog {
+            tab.key("Escape").await;
+            tab.until("!$('dialog')").await;
+        }
+    }
+    tab.confirm("Trigger schedule leap?").await;
+    assert_eq!(mesh.counts().await.unwrap().total(), 1);
+
+    tab.press(TRIGGER).await;
+    tab.confirm("Trigger schedule leap?").await;
+    assert_eq!(mesh.counts().await.unwrap().total(), 2);
+    tab.close().await;
+}
+
+#[test_macros::actix]
+async fn queue_without_jobs_is_paused_by_its_name() {
+    let mesh = node("a").start().await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.press("#pause-queue").await;
+    tab.write("dialog [name=name]", "mail/eu").await;
+    tab.shows("#queues [data-key='mail/eu']", "paused").await;
+
+    let job = mesh.enqueue(charge("ada").queue("mail/eu")).await.unwrap();
+    tab.go(&format!("jobs/{}", job.id())).await;
+    tab.shows("#job", "Waits for paused queue mail/eu").await;
+    tab.close().await;
+}
+
+#[test_macros::actix]
+async fn drain_dialog_states_the_time_limit_of_its_own_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let node =
+        |id| node(id).status_socket(None).store(Store::sqlite(folder.path().join("jobs.db")));
+    let web = node("web").start().await.unwrap();
+    let _worker = node("worker").drain_limit(Duration::from_secs(120)).start().await.unwrap();
+    let (tab, _page) = open(&web).await;
+    tab.view("nodes").await;
+
+    for (node, time) in [("web", "30 s"), ("worker", "2 min")] {
+        let version = format!("#node-list [data-key={node}] [data-title=Version]");
+        tab.shows(&version, ".").await;
+        tab.press(&format!("[aria-label='Drain node {node}']")).await;
+        tab.shows("dialog", &format!("gives its running jobs {time}")).await;
+        tab.shows("dialog", "aborts those that take longer").await;
+        tab.key("Escape").await;
+        tab.until("!$('dialog')").await;
+    }
     tab.close().await;
 }

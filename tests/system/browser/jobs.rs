@@ -155,7 +155,7 @@ async fn bulk_action_changes_only_the_jobs_that_its_confirmation_dialog_counted(
 const AS_IF_LARGE: &str = "((real) => window.fetch = async (url, options) => {
     if (url.endsWith('/bulk') && !window.release) {
         await new Promise((resolve) => window.release = resolve);
-        return Response.json({ changed: 0, skipped: 0, next: JSON.parse(options.body).cursor });
+        return Response.json({ changed: 0, skipped: 0, changed_jobs: [], skipped_jobs: [], next: JSON.parse(options.body).cursor });
     }
     if (!url.includes('/jobs?')) return real(url, options);
     const page = await (await real(url.replace(/limit=\\d+/, 'limit=2'), options)).json();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork::MeshBuilder;
 use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::web::Serving;
+use meshwork::web::{Access, Dashboard, Listener, Serving};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::serve;
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,15 @@ pub(crate) fn node(id: &str) -> MeshBuilder {
 /// Opens the node's page as an operator, and waits for the overview.
 pub(crate) async fn open(mesh: &Mesh) -> (Tab, Serving) {
     let (tab, page) = (Tab::new().await, serve(mesh));
+    tab.open(&page.url()).await;
+    tab.until("$('#tiles')").await;
+    (tab, page)
+}
+
+/// Like [`open`], with an access policy whose link includes its token.
+pub(crate) async fn open_with(mesh: &Mesh, access: Access) -> (Tab, Serving) {
+    let (tab, listener) = (Tab::new().await, Listener::bind("127.0.0.1:0", &access).unwrap());
+    let page = meshwork::web::serve(&Dashboard::new(mesh, access).unwrap(), listener).unwrap();
     tab.open(&page.url()).await;
     tab.until("$('#tiles')").await;
     (tab, page)

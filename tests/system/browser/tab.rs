@@ -10,6 +10,7 @@ use chromiumoxide::cdp::browser_protocol::emulation::{
 use chromiumoxide::cdp::browser_protocol::input::{DispatchKeyEventParams, DispatchKeyEventType};
 use chromiumoxide::cdp::browser_protocol::log::EventEntryAdded;
 use chromiumoxide::cdp::browser_protocol::network::EventRequestWillBeSent;
+use chromiumoxide::cdp::browser_protocol::page::{FontSizes, SetFontSizesParams};
 use chromiumoxide::cdp::js_protocol::runtime::{
     EvaluateParams, EventConsoleApiCalled, EventExceptionThrown,
 };
@@ -67,7 +68,8 @@ async fn errors_of(page: &Page) -> LocalBoxStream<'static, String> {
     let requests = page.event_listener::<EventRequestWillBeSent>().await.unwrap();
     // Chromium loads the icon of its own date picker from a `data:` URL, which has no host.
     let is_foreign = |url: &String| {
-        std::future::ready(!url.starts_with("http://127.0.0.1:") && !url.starts_with("data:"))
+        let own = ["http://127.0.0.1:", "https://127.0.0.1:", "data:"];
+        std::future::ready(!own.iter().any(|start| url.starts_with(start)))
     };
     let errors = select_all([
         thrown.map(|it| format!("{:?}", it.exception_details)).boxed_local(),
@@ -251,6 +253,12 @@ impl Tab {
             .execute(SetDeviceMetricsOverrideParams::new(width, height, 1.0, false))
             .await
             .unwrap();
+    }
+
+    /// Sets the font size of the browser's settings, which is 16 by default.
+    pub(crate) async fn font_size(&self, pixels: i64) {
+        let sizes = FontSizes { standard: Some(pixels), fixed: Some(pixels) };
+        self.page.execute(SetFontSizesParams::new(sizes)).await.unwrap();
     }
 
     pub(crate) async fn prefers(&self, what: &str, value: &str) {

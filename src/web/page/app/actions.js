@@ -3,6 +3,7 @@
 import { call } from "./client.js";
 import { ask } from "./dialog.js";
 import { h } from "./preact.js";
+import { withQuery } from "./route.js";
 import { ChangeButton, session } from "./session.js";
 import { plural, shortId, whole } from "./text.js";
 
@@ -125,6 +126,44 @@ function askToRetryDependants(id) {
 }
 
 /**
+ * @param {string} id
+ * @param {import("./route.js").Params} amendment
+ */
+async function retryAmended(id, amendment) {
+  /** @type {Done} */
+  const { done, dependants } = await call("POST", withQuery(`jobs/${id}/retry`, amendment));
+  if (dependants) askToRetryDependants(id);
+  return done;
+}
+
+/** @param {JobDetail} job */
+function askToRetryStep({ id, handler, trace: { retryable_steps: steps, stop } }) {
+  ask({
+    title: `Retry a step of ${handler} ${shortId(id)}?`,
+    verb: "Retry step",
+    run: (form) => retryAmended(id, { step: String(form.get("step")) }),
+    children: [
+      h("label", null, "Failed step", h("select", { name: "step" }, steps.map((value) => h("option", { value, selected: value === stop?.step }, value)))),
+      h("p", null, "The step runs again, and the flow goes on with its new result. All other steps keep their results, and nothing that the flow did because of the failure is undone."),
+    ],
+  });
+}
+
+/** @param {JobDetail} job */
+function askToAcceptChanges({ id, handler, trace: { missing_steps: steps } }) {
+  const effect = steps.length > 0
+    ? `The flow goes on without these stored steps, which its code no longer asks for: ${steps.join(", ")}. If one was only renamed, its work runs a second time.`
+    : "The flow replays its stored steps and failures with the present code. Unless that code has changed, it fails in the same way.";
+  ask({
+    title: `Retry ${handler} ${shortId(id)} with changed code?`,
+    verb: "Accept changes",
+    isDangerous: true,
+    run: () => retryAmended(id, { accept_changes: "true" }),
+    children: h("p", null, effect),
+  });
+}
+
+/**
  * @param {JobDetail} job
  * @param {() => void} onDeleted
  */
@@ -134,6 +173,8 @@ export function jobButtons(job, onDeleted) {
     if (action === "retry-dependants") {
       return h(ChangeButton, { key: action, onClick: () => askToRetryDependants(id), children: "Retry dependants" });
     }
+    if (action === "retry-step") return h(ChangeButton, { key: action, id: action, onClick: () => askToRetryStep(job), children: "Retry a step" });
+    if (action === "accept-changes") return h(ChangeButton, { key: action, id: action, onClick: () => askToAcceptChanges(job), children: "Accept changes" });
     const { effect, isDangerous } = wording(action, halted);
     const verb = phrase(action, trace.bars.length > 0 ? "flow" : "job", halted);
     async function run() {

@@ -39,7 +39,7 @@ function askToReplace(path, { name, key, tenant, version, format, shelved_fields
   }
   const warnings = [
     shelved_fields.length > 0 && `These shelved fields are dropped unless the new state has them: ${shelved_fields.join(", ")}.`,
-    session.value?.redacts && "This server may hide values of the state. Enter the real ones, or they are lost.",
+    session.value?.redacts && "This server may hide values of the state. Each hidden value is kept if you leave it as it is.",
     !("rawJSON" in JSON) && "This browser rounds numbers of more than 15 digits.",
   ];
   ask({

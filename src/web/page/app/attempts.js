@@ -24,10 +24,11 @@ function logText(log) {
 }
 
 /** @param {JobDetail} job */
-export function attempts({ started_attempts: all, accepted_ms }) {
+export function attempts({ started_attempts: all, accepted_ms, timeline }) {
   const rows = all.map((it, at) => {
     const from = at > 0 ? all[at - 1].ended_ms : it.attempt <= 1 ? accepted_ms : null;
-    return { ...it, at, waited: from && it.started_ms && Math.max(0, it.started_ms - from) };
+    const tried = timeline.find((event) => event.step && event.at_ms === it.ended_ms);
+    return { ...it, at, name: tried ? `${tried.attempt} of step ${tried.step}` : it.attempt, waited: from && it.started_ms && Math.max(0, it.started_ms - from) };
   });
   return rows.length > 0 && h(Card, { id: "attempts", title: "Attempts" },
     table({
@@ -36,7 +37,7 @@ export function attempts({ started_attempts: all, accepted_ms }) {
       key: (it) => String(it.at),
       empty: null,
       columns: [
-        { title: "Attempt", class: "name", cell: (it) => [h("span", null, it.attempt), h("span", { class: `badge ${COLOURS[it.status]}` }, it.status)] },
+        { title: "Attempt", class: "name", cell: (it) => [h("span", null, it.name), h("span", { class: `badge ${COLOURS[it.status]}` }, it.status)] },
         { title: "Node", class: "wide", cell: (it) => it.node },
         { title: "Waited", class: "number", cell: (it) => h("span", { title: "Including delays, backoffs and sleeps" }, span(it.waited)) },
         { title: "Started", class: "number", cell: (it) => h("time", { title: date(it.started_ms) }, relative(it.started_ms)) },
@@ -44,5 +45,5 @@ export function attempts({ started_attempts: all, accepted_ms }) {
       ],
     }),
     rows.filter((it) => it.log != null).map((it, at, logged) => h("details", { key: it.ended_ms, open: at === logged.length - 1 },
-      h("summary", null, `Log of attempt ${it.attempt}`), h("pre", { tabIndex: 0 }, logText(it.log)))));
+      h("summary", null, `Log of attempt ${it.name}`), h("pre", { tabIndex: 0 }, logText(it.log)))));
 }

@@ -28,7 +28,7 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, o
     case "unserved":
       return [link("Show jobs", "jobs", { status: "due", queue, handler })];
     case "failing_node":
-      return [link("Show node", "nodes", { node }), node && drainNode(node, overview.served_by)];
+      return [link("Show node", "nodes", { node }), node && drainNode(node, overview)];
     case "failing_queue":
       return [link("Show jobs", "jobs", { status: "retrying,dead", queue })];
     case "halted_flow":

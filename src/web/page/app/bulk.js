@@ -1,13 +1,14 @@
 // The dialog of an action on many jobs: it counts them, asks, and then shows the progress.
 
 import { ACTIONS, applies, phrase, wording } from "./actions.js";
+import { addStep, newRecord } from "./bulk-record.js";
 import { Failure, call, refresh } from "./client.js";
 import { Dialog, closeDialog, dialog } from "./dialog.js";
 import { conditions, statusesOf } from "./filter.js";
 import { notice } from "./notice.js";
 import { facts } from "./parts.js";
 import { h, useEffect, useRef, useState } from "./preact.js";
-import { withQuery } from "./route.js";
+import { href, withQuery } from "./route.js";
 import { plural, sentence, whole } from "./text.js";
 
 /** @import { Action, BulkStep, Filter, Job, JobCount } from "./model.js" */
@@ -90,7 +91,8 @@ function Bulk({ action, target, groupSize, onStart }) {
   const { past, effect, isDangerous } = wording(action, target.areHalted);
   const [total, setTotal] = useState(/** @type {{ count: number, isExact: boolean } | undefined} */ (undefined));
   const [phase, setPhase] = useState(/** @type {"asking" | "running" | "stopping" | "stopped" | "done"} */ ("asking"));
-  const [{ changed, skipped }, setProgress] = useState({ changed: 0, skipped: 0 });
+  const [record, setProgress] = useState(() => newRecord(past));
+  const { changed, skipped } = record;
   const [error, setError] = useState("");
   const wish = useRef({ isCounting: true, isRunning: false, isOpen: true }).current;
   const dismiss = useRef(/** @type {HTMLButtonElement | null} */ (null));
@@ -115,10 +117,10 @@ function Bulk({ action, target, groupSize, onStart }) {
     setError("");
     onStart?.();
     dismiss.current?.focus();
-    let [sum, isDone] = [{ changed, skipped }, false];
+    let [sum, isDone] = [record, false];
     try {
       for await (const step of target.steps()) {
-        [sum, isDone] = [{ changed: sum.changed + step.changed, skipped: sum.skipped + step.skipped }, step.isLast];
+        [sum, isDone] = [addStep(sum, step), step.isLast];
         setProgress(sum);
         if (!wish.isRunning) break;
       }
@@ -157,6 +159,8 @@ function Bulk({ action, target, groupSize, onStart }) {
       h("p", { class: "callout yellow" }, `The group lists ${plural(groupSize, "job")}. The action also covers jobs with the same error that are not in that list.`),
     phase !== "asking" && h("progress", { "aria-label": "Progress", ...share }),
     h("p", { id: "bulk-state", role: "status" }, state),
+    !isActive && changed + skipped > 0 && h("a", { id: "follow", href: href("changed") },
+      skipped === 0 ? "Follow these jobs" : changed === 0 ? "See why they were skipped" : "Follow these jobs, and see why some were skipped"),
     error && h("p", { class: "callout red", role: "alert" }, sentence(error)),
     h("div", { class: "buttons" },
       h("button", { id: "dismiss", ref: dismiss, autofocus: true, onClick: isActive ? stop : closeDialog },

@@ -46,6 +46,12 @@ export class Failure extends Error {
   }
 }
 
+/** A request that got no response from the node. The node may still have handled it. */
+export class Unanswered extends Failure {}
+
+/** Returns an id with which the node recognizes a repeated request. */
+export const requestId = () => `dashboard-${crypto.getRandomValues(new BigUint64Array(1))[0]}`;
+
 /** Makes every view reload its data. */
 export const refresh = () => changes.set(changes.value + 1);
 
@@ -68,7 +74,7 @@ export function setToken(token) {
  */
 function disconnect(state, reason) {
   connection.set({ state, reason });
-  return new Failure(reason, state === "lost" ? 0 : 401);
+  return state === "lost" ? new Unanswered(reason) : new Failure(reason, 401);
 }
 
 /**

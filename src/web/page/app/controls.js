@@ -1,12 +1,23 @@
 // The buttons that change queues, schedules, singletons and nodes. Each states the consequence before it acts.
 
-import { call } from "./client.js";
+import { call, requestId } from "./client.js";
 import { ask } from "./dialog.js";
 import { countText } from "./parts.js";
 import { h } from "./preact.js";
+import { withQuery } from "./route.js";
 import { ChangeButton } from "./session.js";
+import { exactSpan } from "./text.js";
 
-/** @import { Done, Queue } from "./model.js" */
+/** @import { Done, Overview, Queue } from "./model.js" */
+
+const PAUSE_EFFECT = "No node starts a job of this queue until it is resumed. Running jobs finish, and new jobs are still accepted.";
+
+/**
+ * The request id of each schedule's trigger that has not succeeded yet. It outlives the dialog, because a user may
+ * close that after a lost response and begin again.
+ * @type {Map<string, string>}
+ */
+const triggers = new Map();
 
 /**
  * @param {object} control
@@ -35,8 +46,16 @@ export function resumeQueue(name, counts) {
 
 /** @param {string} name */
 export function pauseQueue(name) {
-  const effect = "No node starts a job of this queue until it is resumed. Running jobs finish, and new jobs are still accepted.";
-  return button({ verb: "Pause", kind: "queue", name, action: "pause", effect });
+  return button({ verb: "Pause", kind: "queue", name, action: "pause", effect: PAUSE_EFFECT });
+}
+
+/** A button for a queue that has no row, for example because it has no jobs yet. */
+export function pauseNamedQueue() {
+  /** @param {FormData} form */
+  const run = async (form) => /** @type {Done} */ (await call("POST", `queues/${encodeURIComponent(String(form.get("name")).trim())}/pause`)).done;
+  const input = h("input", { name: "name", required: true, pattern: "\\s*\\S+\\s*", title: "A name has no spaces.", autocomplete: "off", autocapitalize: "off" });
+  const children = [h("div", { class: "fields" }, h("label", null, "Queue", input)), h("p", null, PAUSE_EFFECT)];
+  return h(ChangeButton, { id: "pause-queue", onClick: () => ask({ title: "Pause a queue", verb: "Pause", isRepeatable: true, run, children }), children: "Pause a queue" });
 }
 
 /** @param {string} name */
@@ -53,8 +72,17 @@ export function pauseSchedule(name) {
 
 /** @param {string} name */
 export function triggerSchedule(name) {
-  const effect = "One job is enqueued now, in addition to the regular ticks.";
-  return button({ verb: "Trigger", kind: "schedule", name, action: "trigger", effect });
+  async function run() {
+    const id = triggers.get(name) ?? requestId();
+    triggers.set(name, id);
+    /** @type {Done} */
+    const { done } = await call("POST", withQuery(`schedules/${encodeURIComponent(name)}/trigger`, { request_id: id }));
+    triggers.delete(name);
+    return done;
+  }
+  const children = h("p", null, "One job is enqueued now, in addition to the regular ticks.");
+  const onClick = () => ask({ title: `Trigger schedule ${name}?`, verb: "Trigger", isRepeatable: true, run, children });
+  return h(ChangeButton, { of: `schedule ${name}`, onClick, children: "Trigger" });
 }
 
 /** @param {string} name */
@@ -71,10 +99,14 @@ export function dismissSingleton(name) {
 
 /**
  * @param {string} name
- * @param {string | null | undefined} servedBy The node that serves this page.
+ * @param {Overview} overview
  */
-export function drainNode(name, servedBy) {
-  const effect = "The node hands back the jobs that it has not started, lets its running jobs finish, and stops, as does an application that embeds it. It cannot be restarted from here.";
-  const warning = name === servedBy ? " This node serves the page, so you will lose the connection." : "";
+export function drainNode(name, { nodes, served_by }) {
+  const limitMs = nodes.find((it) => it.node === name)?.drain_limit_ms;
+  const time = limitMs == null ? "the time in its setting drain_limit" : `${exactSpan(limitMs)} (its drain_limit)`;
+  const effect = `The node hands back the jobs that it has not started, and gives its running jobs ${time} to finish. ` +
+    "It aborts those that take longer, and they run again elsewhere unless they may run only once. " +
+    "An application that embeds the node may allow another time, and may stop with it. The node cannot be restarted from here.";
+  const warning = name === served_by ? " This node serves the page, so you will lose the connection." : "";
   return button({ verb: "Drain", kind: "node", name, action: "drain", effect: effect + warning, isDangerous: true });
 }

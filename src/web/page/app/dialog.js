@@ -1,7 +1,7 @@
 // The modal dialog, and the confirmation that precedes every change.
 
 import { notice } from "./notice.js";
-import { Failure, refresh } from "./client.js";
+import { Failure, Unanswered, refresh } from "./client.js";
 import { bookmarkFocus, trapTab } from "./focus.js";
 import { h, useLayoutEffect, useRef, useState } from "./preact.js";
 import { Shared } from "./shared.js";
@@ -42,6 +42,8 @@ export function Dialog({ title, children }) {
  * @property {string} title
  * @property {string} verb The label of the button that makes the change.
  * @property {boolean} [isDangerous] Starts with the focus on the button that changes nothing.
+ * @property {boolean} [isRepeatable] Confirming again after a lost response cannot make the change twice.
+ * @property {(failure: Failure) => ComponentChildren} [remedy] Returns a way out of a failure, if there is one.
  * @property {ComponentChildren} children What the change will do, or the fields of a form.
  * @property {(form: FormData) => Promise<string>} run Makes the change, and returns the text of the notice.
  */
@@ -50,9 +52,9 @@ export function Dialog({ title, children }) {
  * A dialog that makes a change once it is confirmed. If the change fails, the dialog stays open and shows why.
  * @param {Question} props
  */
-function Confirm({ title, verb, isDangerous = false, children, run }) {
+function Confirm({ title, verb, isDangerous = false, isRepeatable, remedy, children, run }) {
   const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState("");
+  const [error, setError] = useState(/** @type {ComponentChildren} */ (null));
 
   /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
   async function onSubmit(event) {
@@ -64,11 +66,13 @@ function Confirm({ title, verb, isDangerous = false, children, run }) {
       notice(sentence(await run(new FormData(form))));
       if (dialog.value === shown) closeDialog();
     } catch (thrown) {
-      const { message, field } = Failure.of(thrown);
-      const input = form.elements.namedItem(field ?? "");
+      const failure = Failure.of(thrown);
+      const advice = isRepeatable ? "It is safe to confirm again." : "Check that before you confirm again.";
+      const message = sentence(failure.message) + (failure instanceof Unanswered ? ` The change may have been made. ${advice}` : "");
+      const input = form.elements.namedItem(failure.field ?? "");
       if (input instanceof HTMLElement) input.focus();
-      if (dialog.value === shown) setError(sentence(message));
-      else notice(sentence(message));
+      if (dialog.value === shown) setError([message, " ", remedy?.(failure)]);
+      else notice(message);
     }
     setBusy(false);
     refresh();

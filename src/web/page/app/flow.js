@@ -1,6 +1,6 @@
 // What a job waits for, and the state of a durable actor.
 
-import { Failure, call } from "./client.js";
+import { Failure, call, requestId } from "./client.js";
 import { ask } from "./dialog.js";
 import { jsonBlock, parseExactly } from "./exact.js";
 import { Card } from "./parts.js";
@@ -21,7 +21,7 @@ const SIGNAL = "signal ";
  */
 function askToSignal(job, signal) {
   // Confirming again after a lost response must not deliver a second signal.
-  const id = `dashboard-${crypto.getRandomValues(new BigUint64Array(1))[0]}`;
+  const id = requestId();
   /** @param {FormData} form */
   async function run(form) {
     let payload;
@@ -33,7 +33,7 @@ function askToSignal(job, signal) {
     return /** @type {Done} */ (await call("POST", "signals", { job, signal, payload, id })).done;
   }
   const input = h("input", { name: "payload", placeholder: "null", autocomplete: "off" });
-  ask({ title: `Send the signal ${signal}?`, verb: "Send signal", run, children: h("div", { class: "fields" }, h("label", null, "Payload, as JSON", input)) });
+  ask({ title: `Send the signal ${signal}?`, verb: "Send signal", isRepeatable: true, run, children: h("div", { class: "fields" }, h("label", null, "Payload, as JSON", input)) });
 }
 
 /** @param {JobDetail} job */

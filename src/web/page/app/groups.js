@@ -2,17 +2,22 @@
 
 import { ACTIONS, actionsFor } from "./actions.js";
 import { changeMatching } from "./bulk.js";
-import { refresh } from "./client.js";
+import { Failure, call, changes, refresh } from "./client.js";
+import { dialog } from "./dialog.js";
 import { jobLink, loaded, time } from "./parts.js";
-import { h } from "./preact.js";
-import { useResource } from "./resource.js";
+import { h, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
+import { poll } from "./resource.js";
 import { href, withQuery } from "./route.js";
 import { ChangeButton, useIsOperator } from "./session.js";
 import { table } from "./table.js";
-import { gist, plural, whole } from "./text.js";
+import { gist, plural, timeOfDay, whole } from "./text.js";
 
 /** @import { Filter, Group, Groups } from "./model.js" */
+/** @import { Resource } from "./resource.js" */
 /** @import { Column } from "./table.js" */
+
+/** The node rations searches, so they are repeated less often than the overview. */
+const EVERY_MS = 5000;
 
 /**
  * Narrows a filter to a group. The group's `search` includes the filter's own error text.
@@ -22,11 +27,54 @@ import { gist, plural, whole } from "./text.js";
  */
 const narrowed = (filter, { handler, search }) => ({ ...filter, handler, error: search });
 
-/** @param {{ filter: Filter }} props The filter selects dead jobs. */
-export function DeadGroups({ filter }) {
+/**
+ * A hook that groups the jobs, and repeats that unless `isHeld` returns true. A grouping that was cut short is too
+ * expensive to repeat.
+ * @param {Filter} filter
+ * @param {boolean} isShown
+ * @param {() => boolean} isHeld
+ * @returns {Resource<Groups & { atMs: number }>}
+ */
+function useGroups(filter, isShown, isHeld) {
+  const path = withQuery("jobs/groups", filter);
+  const [state, setState] = useState(/** @type {Resource<Groups & { atMs: number }> & { path: string }} */ ({ path }));
+  const round = changes.use();
+  useEffect(() => {
+    if (!isShown) return undefined;
+    let [isCurrent, isLoaded] = [true, false];
+    const stop = poll(async () => {
+      if (isLoaded && isHeld()) return EVERY_MS;
+      try {
+        /** @type {Groups} */
+        const found = await call("GET", path);
+        if (!isCurrent || (isLoaded && isHeld())) return EVERY_MS;
+        isLoaded = true;
+        setState({ path, data: { ...found, atMs: Date.now() } });
+        return found.cut_short ? Infinity : EVERY_MS;
+      } catch (thrown) {
+        const error = Failure.of(thrown);
+        if (isCurrent) setState((old) => ({ path, error, data: old.path === path ? old.data : undefined }));
+        return [400, 403].includes(error.status) ? Infinity : EVERY_MS;
+      }
+    });
+    return () => {
+      isCurrent = false;
+      stop();
+    };
+  }, [path, round, isShown]);
+  return state.path === path ? state : {};
+}
+
+/** @param {{ filter: Filter, isShown: boolean, onCounted: (count: number, atMs: number) => void }} props The filter selects dead jobs. */
+export function DeadGroups({ filter, isShown, onCounted }) {
   const isOperator = useIsOperator();
-  /** @param {Groups} found */
-  function render({ groups, scanned, cut_short }) {
+  const list = useRef(/** @type {HTMLDivElement | null} */ (null));
+  // Rows must not move while the user is about to act on one.
+  const resource = useGroups(filter, isShown, () => dialog.value !== null || Boolean(list.current?.querySelector("table:is(:hover, :focus-within)")));
+  const { data } = resource;
+  useLayoutEffect(() => void (data && !data.cut_short && onCounted(data.scanned, data.atMs)), [data]);
+  /** @param {Groups & { atMs: number }} found */
+  function render({ groups, scanned, cut_short, atMs }) {
     /** @param {Group} group */
     const buttons = (group) => actionsFor(["dead"]).map((action) => h(ChangeButton, {
       of: `${group.handler}: ${group.error}`,
@@ -45,12 +93,13 @@ export function DeadGroups({ filter }) {
     const jobs = groups.reduce((sum, it) => sum + it.count, 0);
     return [
       h("div", { class: "list-bar" },
-        h("b", { id: "summary" }, `${plural(jobs, "dead job")} in ${plural(groups.length, "group")}`),
+        h("b", { id: "summary" }, `${cut_short ? "At least " : ""}${plural(jobs, "dead job")} in ${plural(groups.length, "group")}`),
+        h("small", null, `as of ${timeOfDay(atMs)}`),
         h("button", { class: "link", onClick: refresh }, "Refresh")),
       cut_short && h("p", { class: "callout yellow" },
         `Grouping was cut short after ${plural(scanned, "job")}, so there may be more. A group's link and buttons cover all its jobs.`),
       table({ label: "Dead jobs", columns, rows: groups, key: (it) => `${it.handler} ${it.error}`, empty: !cut_short && "No matching dead jobs." }),
     ];
   }
-  return h("div", { id: "groups", tabIndex: -1 }, loaded(useResource(withQuery("jobs/groups", filter), Infinity), render));
+  return h("div", { id: "groups", ref: list, tabIndex: -1 }, loaded(resource, render));
 }

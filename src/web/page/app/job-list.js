@@ -6,7 +6,7 @@ import { refresh } from "./client.js";
 import { dialog } from "./dialog.js";
 import { statusesOf } from "./filter.js";
 import { jobLink, loaded, statusBadge, time, uniqueKey } from "./parts.js";
-import { h, useRef, useState } from "./preact.js";
+import { h, useLayoutEffect, useRef, useState } from "./preact.js";
 import { href } from "./route.js";
 import { useSearch } from "./search.js";
 import { ChangeButton, useIsOperator } from "./session.js";
@@ -30,7 +30,7 @@ function when({ status, waiting, accepted_ms, due_ms, finished_ms }) {
  * @param {Filter} filter
  * @returns {Column<Job>[]}
  */
-function columns(filter) {
+export function columns(filter) {
   /** @type {(field: "handler" | "queue" | "tenant", job: Job) => import("preact").ComponentChildren} */
   const narrow = (field, job) =>
     // The filter's form does the same, so these links would only triple the stops of the Tab key.
@@ -39,7 +39,7 @@ function columns(filter) {
     { title: "Job", class: "name", cell: (job) => [jobLink(job.id), statusBadge(job), narrow("handler", job), uniqueKey(job)] },
     { title: "Queue", cell: (job) => narrow("queue", job) },
     { title: "Tenant", cell: (job) => narrow("tenant", job) },
-    { title: "Attempts", class: "number", cell: attemptCount },
+    { title: "Attempts", class: "number", cell: (job) => h("span", null, attemptCount(job)) },
     { title: "When", class: "when", cell: when },
     {
       title: "Error and arguments",
@@ -60,8 +60,8 @@ function summary({ jobs, next, total }) {
   return `${plural(jobs.length, "job")} so far`;
 }
 
-/** @param {{ filter: Filter, isShown: boolean }} props */
-export function JobList({ filter, isShown }) {
+/** @param {{ filter: Filter, isShown: boolean, onCounted: (count: number, atMs: number) => void }} props */
+export function JobList({ filter, isShown, onCounted }) {
   const isOperator = useIsOperator();
   const list = useRef(/** @type {HTMLDivElement | null} */ (null));
   const url = href("jobs", filter);
@@ -70,6 +70,7 @@ export function JobList({ filter, isShown }) {
   // Rows must not move while the user is about to act on one.
   const isHeld = () => !isShown || ids.size > 0 || dialog.value !== null || Boolean(list.current?.querySelector("table:is(:hover, :focus-within)"));
   const search = useSearch(filter, isHeld);
+  useLayoutEffect(() => void (search.data?.next === null && onCounted(search.data.jobs.length, search.data.atMs)), [search.data]);
 
   /** @param {Iterable<string>} ids */
   const select = (ids) => setSelection({ url, ids: [...ids] });

@@ -32,13 +32,13 @@ function waitLine({ kind, text, job, queue, scope }) {
 }
 
 /** @param {Event} event */
-function eventLine({ at_ms, event, node, attempt, text }) {
+function eventLine({ at_ms, event, node, attempt, step, text }) {
   // The picture of the flow shows these.
   if (event === "step" || event === "sleep") return null;
   const [title, colour] = {
     accepted: ["Enqueued", "muted"],
     due: ["Due", "purple"],
-    failed: [`Attempt ${attempt} failed`, "red"],
+    failed: [`Attempt ${attempt}${step ? ` of step ${step}` : ""} failed`, "red"],
     succeeded: ["Succeeded", "green"],
     dead: ["Failed permanently", "red"],
     cancelled: ["Cancelled", "muted"],
@@ -65,7 +65,11 @@ function related(id, title, rows, hasMore) {
  * Explains where a flow has stopped, and what can be done about it.
  * @param {JobDetail} job
  */
-function stopLine({ halted, handler, retry_refusal, trace: { stop } }) {
+function stopLine({ halted, handler, retry_refusal, failed_try: tried, due_ms, trace: { stop } }) {
+  if (tried) {
+    return h("div", { id: "stop", class: "callout yellow more" },
+      h("p", null, "Retrying step ", h("b", null, tried.step), `. Its attempt ${whole(tried.attempt + 1)} is due ${relative(due_ms)}.`));
+  }
   return (halted || stop || retry_refusal) && h("div", { id: "stop", class: "callout yellow more" },
     h("p", null,
       stop && [`Stopped ${stop.is_after ? "after" : "at"} step `, h("b", null, stop.step), ". "],

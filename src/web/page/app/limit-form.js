@@ -53,23 +53,29 @@ function fields(limit) {
 
 /** @param {Limit} [limit] */
 function openForm(limit) {
+  /** @type {LimitTarget} */
+  let target;
+  /** @param {Failure} failure */
+  const remedy = ({ status }) => status === 409 && editLimit(target, "Edit existing");
   /** @param {FormData} form */
   async function run(form) {
     /** @param {string} name */
     const number = (name) => (form.get(name) ? Number(form.get(name)) : null);
     const rate = number("rate");
+    target = limit ?? /** @type {LimitTarget} */ ({ scope: form.get("scope"), pattern: form.get("pattern") });
     /** @type {Done} */
     const { done } = await call("PUT", "limits", {
-      scope: limit?.scope ?? form.get("scope"),
-      pattern: limit?.pattern ?? form.get("pattern"),
+      scope: target.scope,
+      pattern: target.pattern,
       concurrency: number("concurrency"),
       rate,
       per_ms: rate && Number(number("per_ms")) * Number(number("unit")),
       burst: number("burst"),
+      only_new: limit ? undefined : true,
     });
     return done;
   }
-  ask({ title: limit ? `Limit of ${limit.scope} ${limit.pattern}` : "New limit", verb: "Save", run, children: fields(limit) });
+  ask({ title: limit ? `Limit of ${limit.scope} ${limit.pattern}` : "New limit", verb: "Save", isRepeatable: true, run, remedy, children: fields(limit) });
 }
 
 export const addLimit = () => h(ChangeButton, { onClick: () => openForm(), children: "Add limit" });
@@ -78,7 +84,7 @@ export const addLimit = () => h(ChangeButton, { onClick: () => openForm(), child
  * A button that opens the form with the limit's present values.
  * @param {LimitTarget} target
  */
-export function editLimit({ scope, pattern }) {
+export function editLimit({ scope, pattern }, label = "Edit") {
   async function onClick() {
     try {
       /** @type {{ limits: Limit[] }} */
@@ -90,7 +96,7 @@ export function editLimit({ scope, pattern }) {
       notice(sentence(Failure.of(error).message));
     }
   }
-  return h(ChangeButton, { of: `limit of ${scope} ${pattern}`, onClick, children: "Edit" });
+  return h(ChangeButton, { of: `limit of ${scope} ${pattern}`, onClick, children: label });
 }
 
 /** @param {Limit} limit */

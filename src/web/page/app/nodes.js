@@ -103,7 +103,7 @@ export function NodesView({ route: { params } }) {
       { title: "Version", cell: (it) => it.version ?? "–" },
       { title: "Reported", cell: (it) => time(it.reported_ms) },
       { title: "Latest error", class: "wide", cell: trouble },
-      isOperator && { title: "Actions", class: "tools", cell: (it) => it.state !== "draining" && drainNode(it.node, overview.served_by) },
+      isOperator && { title: "Actions", class: "tools", cell: (it) => it.state !== "draining" && drainNode(it.node, overview) },
     ];
     const cards = [
       h(Card, { key: "nodes", id: "node-list", title: "Nodes" },

@@ -1,7 +1,7 @@
 // The overview's table of queues. Its order and its search are part of the URL.
 
 import { node } from "./client.js";
-import { pauseQueue, resumeQueue } from "./controls.js";
+import { pauseNamedQueue, pauseQueue, resumeQueue } from "./controls.js";
 import { COUNTED, Card, countLink, rate, trend } from "./parts.js";
 import { h } from "./preact.js";
 import { href, replace } from "./route.js";
@@ -58,7 +58,7 @@ export function Queues({ overview: { queues, queues_omitted }, params }) {
     h("input", { type: "search", "aria-label": "Find a queue", placeholder: "Find a queue", value: find, onInput });
   const empty = find ? "No queue has such a name." : "No queue has unfinished or dead jobs.";
 
-  return h(Card, { id: "queues", title: "Queues", tools },
+  return h(Card, { id: "queues", title: "Queues", tools: [tools, pauseNamedQueue()] },
     table({ label: "Queues", columns, rows, key: (it) => it.queue, empty }),
     rows.length < found.length && h("a", { href: href("overview", { ...params, all: 1 }) }, `Show all ${plural(found.length, "queue")}`),
     queues_omitted > 0 && h("p", { class: "muted" }, `Not listed: ${plural(queues_omitted, "more queue")}. Filter the jobs by queue to see them.`));

@@ -43,7 +43,7 @@ export function poll(task) {
  * A hook that reads a path of `/api/v1` repeatedly, and at once after a change made from this page.
  * @template T
  * @param {string} path
- * @param {number} everyMs `Infinity` for a request that is too expensive to repeat.
+ * @param {number} everyMs
  * @param {(json: string) => T} parse
  * @returns {Resource<T>}
  */
@@ -54,7 +54,7 @@ export function useResource(path, everyMs = REFRESH_MS, parse = JSON.parse) {
     let isCurrent = true;
     const stop = poll(async () => {
       try {
-        const response = await request(path, everyMs === Infinity ? {} : { timeoutMs: TIMEOUT_MS });
+        const response = await request(path, { timeoutMs: TIMEOUT_MS });
         const data = parse(await response.text());
         if (isCurrent) setState({ path, data });
         return everyMs;

@@ -42,7 +42,7 @@ const label = (view) => (view === "flow" ? "Throughput" : capital(view));
 /** A hook that returns the name of the view to show. The default depends on the session. */
 function useView() {
   const [{ view }, current] = [route.use(), session.use()];
-  if (view === "dead") return "jobs";
+  if (["dead", "find", "changed"].includes(view)) return "jobs";
   if (VIEWS.has(view)) return view;
   return current && (current.demo ? "mesh" : "overview");
 }

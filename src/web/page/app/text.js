@@ -26,8 +26,14 @@ const known = (format) => (value) => (value == null ? "–" : format(value));
 export const whole = known(WHOLE.format);
 /** The `max_attempts` of a job that is retried for a time. */
 const UNCOUNTED = 2 ** 32 - 2;
-/** @param {{ attempts: number, max_attempts: number }} job */
-export const attemptCount = (job) => whole(job.attempts) + (job.max_attempts === UNCOUNTED ? "" : ` of ${whole(job.max_attempts)}`);
+/** @type {(count: number, max: number) => string} */
+const outOf = (count, max) => whole(count) + (max === UNCOUNTED ? "" : ` of ${whole(max)}`);
+/**
+ * A step's attempts use none of its flow's, so a flow that retries a step shows the step's count.
+ * @param {Pick<import("./model.js").Job, "attempts" | "max_attempts" | "failed_try">} job
+ */
+export const attemptCount = ({ attempts, max_attempts, failed_try: step }) =>
+  (step ? `${outOf(step.attempt, step.max_attempts)} (step ${step.step})` : outOf(attempts, max_attempts));
 export const estimate = known((value) => `≈${ROUGH.format(value)}`);
 export const decimal = known((value) => (value < 10 ? SMALL : WHOLE).format(value));
 export const percent = known((share) => `${SHARE.format(100 * share)} %`);

@@ -19,7 +19,7 @@ const TICKS_MS = [
  * @typedef {object} Axis
  * @property {(ms: number) => number} at
  * @property {{ left: number, width: number, ms: number }[]} folds The shortened stretches.
- * @property {{ left: number, ms: number }[]} ticks Each with its distance from the start.
+ * @property {{ left: number, width: number, ms: number }[]} ticks Each with the room for its label, and its distance from the start.
  * @property {boolean} canFold
  */
 
@@ -59,6 +59,6 @@ export function axisOf(events, isToScale) {
   // After a shortened stretch, round distances from the start would all read the same.
   const last = at(Math.min(end, ...folded.map((it) => it.from))) - LABEL_WIDTH / 2;
   const ticks = [];
-  for (let ms = 0; ms * perMs < last; ms += every) ticks.push({ left: ms * perMs, ms });
+  for (let ms = 0; ms * perMs < last; ms += every) ticks.push({ left: ms * perMs, width: Math.min(every * perMs, last + LABEL_WIDTH / 2 - ms * perMs), ms });
   return { at, ticks, folds: folded.map(({ from, ms }) => ({ left: at(from), width: FOLD_WIDTH, ms })), canFold: long.length > 0 };
 }

@@ -26,10 +26,10 @@ export const colourOf = (status) => COLOURS[status] ?? "muted";
 /** @param {Bar} bar */
 function note({ kind, status, subject, due_ms, counts, value, error }) {
   if (kind === "children") return Object.entries(counts ?? {}).map(([name, count]) => `${whole(count)} ${name}`).join(", ") || "none";
-  const lead = kind === "attempt" ? "on " : kind !== "wait" ? "" : status === "ended" ? "got " : "for ";
+  const lead = kind === "attempt" ? "on " : kind === "step" ? "next: " : kind !== "wait" ? "" : status === "ended" ? "got " : "for ";
   const parts = [
     subject && lead + subject.replaceAll("`", ""),
-    due_ms != null && `${kind === "sleep" ? "wakes" : "deadline"} ${relative(due_ms)}`,
+    due_ms != null && `${kind === "sleep" ? "wakes" : kind === "step" ? "due" : "deadline"} ${relative(due_ms)}`,
     value != null && h("code", null, JSON.stringify(value).slice(0, PREVIEW_CHARS)),
     error && h("span", { class: "red" }, gist(error)),
   ];
@@ -60,7 +60,7 @@ export function TraceRow({ bar, flow, axis, nowMs, stop, children }) {
         h("button", { class: children ? "branch" : "", title: name, "aria-expanded": isOpen, onClick: () => setOpen(!isOpen) },
           h("small", null, kind), " ", name),
         job && jobLink(job),
-        stop && h("span", { class: "badge red" }, stop)),
+        stop && status !== "retrying" && h("span", { class: "badge red" }, stop)),
       h("div", { class: "track", title: times, "aria-hidden": true, onClick: () => setOpen(!isOpen) },
         backdrop(axis),
         h("b", { class: `${shape} ${colourOf(status)} ${end_ms == null ? "ongoing" : ""}`, style: { left: `${left}%`, width: isMoment ? null : `${right - left}%` } },

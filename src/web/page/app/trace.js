@@ -109,7 +109,7 @@ export function TraceCard({ job: { id, trace, exact } }) {
   return h(Card, { id: "steps", title: "Flow", tools },
     h("div", { class: "trace" },
       h("div", { class: "lane axis", "aria-hidden": true }, h("div", { class: "track" },
-        axis.ticks.map(({ left, ms }) => h("small", { class: "tick", style: { left: `${left}%` } }, ms ? span(ms) : "0")),
+        axis.ticks.map(({ left, width, ms }) => h("small", { class: "tick", style: { left: `${left}%`, maxWidth: `${width}%` } }, ms ? span(ms) : "0")),
         axis.folds.map(({ left, width, ms }) => h("small", { class: "fold", style: { left: `${left}%`, width: `${width}%` } }, span(ms).replace(/(\d) /g, "$1\u00a0"))))),
       h(Rows, { picture: { axis, nowMs, include }, flow: id, depth: 0, bars: trace.bars, exact: exact.trace.bars, stop: trace.stop })),
     trace.cut_short && h("p", { class: "callout yellow" }, "The picture was cut short. The newest signals, children and compensations are missing."));
