@@ -18,7 +18,8 @@ async fn deadline_interrupts_sleep_wait_and_backoff() {
                 "sleep" => cx.sleep("nap", 9 * HOUR).await?,
                 "wait" => _ = cx.receive::<Paid>("paid", 9 * HOUR).await?,
                 "backoff" => {
-                    cx.step("call", async |_| Err(JobError::retry_after(9 * HOUR, "down"))).await?;
+                    cx.step::<()>("call", async |_| Err(JobError::retry_after(9 * HOUR, "down")))
+                        .await?;
                 }
                 _ => cx.step("call", async |_| Err(JobError::snooze(9 * HOUR, "later"))).await?,
             }
