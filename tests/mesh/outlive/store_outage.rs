@@ -23,18 +23,17 @@ impl Job for Counted {
     type Output = u32;
 }
 
-/// Fails its first attempt. The second counts the start, sleeps, and returns the attempt number.
+/// Fails its first attempt. The second counts the start, and returns the attempt number. Both take
+/// equally long, because a node starts more jobs ahead if earlier ones were shorter.
 async fn counted(
     Counted { ms }: Counted,
     begun: Data<Arc<AtomicU32>>,
     cx: JobContext,
 ) -> Result<u32, JobError> {
-    if cx.attempt() == 1 {
-        return Err(JobError::retry("not yet"));
-    }
-    begun.fetch_add(1, Ordering::Relaxed);
+    let is_first = cx.attempt() == 1;
+    begun.fetch_add(u32::from(!is_first), Ordering::Relaxed);
     tokio::time::sleep(Duration::from_millis(ms)).await;
-    Ok(cx.attempt())
+    if is_first { Err(JobError::retry("not yet")) } else { Ok(cx.attempt()) }
 }
 
 #[test_macros::actix]

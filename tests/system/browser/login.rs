@@ -56,7 +56,8 @@ async fn expired_login_changes_nothing_and_leads_back_to_the_login_page() {
     };
     let log_in_again = async || {
         tab.shows("#locked", "Sign in to the application").await;
-        assert_eq!(tab.value("all('dialog, #job').length").await, 0);
+        assert_eq!(tab.value("all('#job').length").await, 0);
+        tab.until("!$('dialog')").await;
         tab.value("void setTimeout(() => $('#locked button').click())").await;
     };
     let expire = "document.cookie = 'account=; Path=/; Secure; Max-Age=0'";
