@@ -3,7 +3,9 @@
 
 use std::cmp::Ordering;
 
+use indexmap::map::Entry;
 use indexmap::{IndexMap, IndexSet};
+use serde::{Deserialize, Deserializer};
 
 /// Sorts a slice through a list of its indexes. Where sorting dominates the run time, prefer the
 /// standard methods, which can inline the comparison.
@@ -56,6 +58,28 @@ impl<K: Ord> IntoSorted for IndexSet<K> {
         let sources = sorted_indexes(self.len(), &mut |a, b| self[a].cmp(&self[b]));
         permute(sources, &mut |a, b| self.swap_indices(a, b));
         self
+    }
+}
+
+/// Deserializes a hash map or set that is kept sorted, whatever the order of the input.
+pub(crate) fn deserialize_sorted<'de, D: Deserializer<'de>, C: Deserialize<'de> + IntoSorted>(
+    deserializer: D,
+) -> Result<C, D::Error> {
+    C::deserialize(deserializer).map(C::into_sorted)
+}
+
+/// Extends the entries of a small hash map that is kept sorted.
+pub(crate) trait SortedEntry<'a, V> {
+    /// Like `or_default`, but inserts a missing key at its place in the order, in linear time.
+    fn or_default_sorted(self) -> &'a mut V;
+}
+
+impl<'a, K: Ord, V: Default> SortedEntry<'a, V> for Entry<'a, K, V> {
+    fn or_default_sorted(self) -> &'a mut V {
+        match self {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert_sorted(V::default()).1,
+        }
     }
 }
 

@@ -314,7 +314,7 @@ impl<A: DurableActor> DurableContext<A> {
         A: Handles<M>,
     {
         let timer = TimerEntry::Once(self.schedule(name, millis(delay), message)?);
-        self.timers.0.insert(name.into(), timer);
+        self.timers.0.insert_sorted(name.into(), timer);
         Ok(())
     }
 
@@ -363,7 +363,7 @@ impl<A: DurableActor> DurableContext<A> {
             )));
         };
         let timer = TimerEntry::repeating(self.schedule(name, every_ms, message)?, every_ms);
-        self.timers.0.insert(name.into(), timer);
+        self.timers.0.insert_sorted(name.into(), timer);
         Ok(())
     }
 
@@ -391,7 +391,7 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Removes a timer, even if it is already due.
     pub fn clear_timer(&mut self, name: &str) {
-        self.timers.0.remove(name);
+        self.timers.0.shift_remove(name);
     }
 
     /// Deletes the actor's state and timers when this message is committed. The next message finds a new actor.

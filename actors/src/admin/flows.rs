@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use indexmap::IndexMap;
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
@@ -72,8 +74,8 @@ impl Admin<'_> {
     pub(super) async fn awaiting_events(
         self,
         jobs: Vec<JobId>,
-    ) -> StoreResult<BTreeMap<JobId, WaitReason>> {
-        let mut awaiting = BTreeMap::new();
+    ) -> StoreResult<IndexMap<JobId, WaitReason>> {
+        let mut awaiting = IndexMap::new();
         for (job, waits) in self.store.call(ReadWaits { jobs }).await? {
             if let Some(wait) = waits.iter().find(|wait| wait.event().is_some())
                 && awaits_event(&waits, &self.flow(job).await?.steps)
@@ -81,6 +83,6 @@ impl Admin<'_> {
                 awaiting.insert(job, wait.clone());
             }
         }
-        Ok(awaiting)
+        Ok(awaiting.into_sorted())
     }
 }

@@ -1,9 +1,11 @@
 //! Retries jobs together with the jobs that were cancelled because of them.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
+use indexmap::IndexMap;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, JobStatus, StoreResult};
@@ -75,7 +77,7 @@ impl Admin<'_> {
     /// The oldest comes first, so retrying them in batches requeues each prerequisite no later than
     /// its dependants.
     pub async fn cancelled_because_of(self, jobs: &[JobId], max: usize) -> StoreResult<Vec<JobId>> {
-        let (mut found, mut unvisited) = (BTreeMap::new(), jobs.to_vec());
+        let (mut found, mut unvisited) = (IndexMap::new(), jobs.to_vec());
         while !unvisited.is_empty() && found.len() < max {
             let jobs = unvisited.split_off(unvisited.len().saturating_sub(LIST_MAX));
             for (seq, job) in self.store.call(CancelledDependants { jobs, max }).await? {
@@ -84,7 +86,7 @@ impl Admin<'_> {
                 }
             }
         }
-        Ok(found.into_values().take(max).collect())
+        Ok(found.into_sorted().into_values().take(max).collect())
     }
 
     /// Returns the jobs to requeue, in batches. A prerequisite is never in a later batch than its

@@ -24,16 +24,18 @@
 mod reports;
 mod requests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use indexmap::IndexMap;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
 use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::parcel::ParcelService;
@@ -116,8 +118,8 @@ pub struct ActorHost {
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
     // The outgoing messages, batched until the current dispatch ends.
-    turns: BTreeMap<usize, Vec<NewTurn>>,
-    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    turns: IndexMap<usize, Vec<NewTurn>>,
+    payloads: IndexMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
     reports: EventReporter,
     recipients: Recipients,
@@ -135,8 +137,8 @@ impl ActorHost {
             alive: DropTracker::default(),
             idle_waiters: Vec::new(),
             is_flush_sent: false,
-            turns: BTreeMap::new(),
-            payloads: BTreeMap::new(),
+            turns: IndexMap::new(),
+            payloads: IndexMap::new(),
             nudges: Vec::new(),
             reports: EventReporter::default(),
             recipients,
@@ -233,10 +235,10 @@ impl Carrier for ActorHost {
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
         let Recipients { shards, courier, nudges, events, .. } = &self.recipients;
-        while let Some((to, payloads)) = self.payloads.pop_first() {
+        for (to, payloads) in std::mem::take(&mut self.payloads).into_sorted() {
             courier.do_send(Dispatch { to, service: ParcelService::Actors, payloads });
         }
-        while let Some((shard, turns)) = self.turns.pop_first() {
+        for (shard, turns) in std::mem::take(&mut self.turns).into_sorted() {
             shards[shard].run.do_send(RunTurns(turns));
         }
         if !self.nudges.is_empty() {

@@ -18,13 +18,14 @@
 //! - [`Reports`] to the deque owner;
 //! - [`JobEvents`] to the result collector.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use indexmap::IndexSet;
 use meshwork_protocol::dispatch::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::encoding::StepBackoff;
@@ -120,7 +121,7 @@ pub struct TenantExecutor {
     running: HashMap<Serial, HandlerControl>,
     /// The attempts that were withdrawn from their shard after their [`JobEvent::Started`]. If this
     /// node claims one again, the event is not repeated.
-    recalled: BTreeSet<(JobId, u32)>,
+    recalled: IndexSet<(JobId, u32)>,
     alive: DropTracker,
     /// The task that awaits the reply to the newest `Start`. Each such task waits for the one
     /// before it. Otherwise, the replies from one commit could be delivered out of order, and their
@@ -149,7 +150,7 @@ impl TenantExecutor {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
-            recalled: BTreeSet::new(),
+            recalled: IndexSet::new(),
             alive: DropTracker::default(),
             last_start: None,
             is_check_scheduled: false,
@@ -181,7 +182,7 @@ impl TenantExecutor {
         generation: Generation,
         ctx: &mut FairContext<Self>,
     ) {
-        if !self.recalled.remove(&(attempt.job.spec.id, attempt.job.attempt)) {
+        if !self.recalled.swap_remove(&(attempt.job.spec.id, attempt.job.attempt)) {
             self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,
@@ -367,8 +368,10 @@ impl Carrier for TenantExecutor {
                 if self.running.get(&serial).is_some_and(is_mine)
                     && let Some(HandlerControl { job, .. }) = self.running.remove(&serial)
                 {
-                    if self.recalled.len() >= RECALLED_MAX {
-                        self.recalled.pop_first();
+                    if self.recalled.len() >= RECALLED_MAX
+                        && let Some(&oldest) = self.recalled.iter().min()
+                    {
+                        self.recalled.swap_remove(&oldest);
                     }
                     self.recalled.insert((job.spec.id, job.attempt));
                     ctx.notify(Answered(vec![Input::Recalled { serial }]));

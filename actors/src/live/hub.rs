@@ -75,7 +75,7 @@ pub struct LiveHub {
     /// The caller of [`Live::close`].
     closer: Option<oneshot::Sender<()>>,
     /// The outgoing frames, batched until the current dispatch ends.
-    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    payloads: IndexMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
     has_route: Option<HasRoute>,
     /// The value of [`ReliableHub::keeps_states`] that was last passed to `live`.
@@ -103,7 +103,7 @@ impl LiveHub {
             forwards: HashMap::new(),
             last_forward: 0,
             closer: None,
-            payloads: BTreeMap::new(),
+            payloads: IndexMap::new(),
             find_peers,
             has_route: None,
             keeps_states: false,
@@ -224,7 +224,7 @@ impl Carrier for LiveHub {
         if std::mem::replace(&mut self.keeps_states, keeps_states) != keeps_states {
             self.live.set_all_states_wanted(keeps_states);
         }
-        while let Some((to, payloads)) = self.payloads.pop_first() {
+        for (to, payloads) in std::mem::take(&mut self.payloads).into_sorted() {
             self.recipients.dispatch.do_send(Dispatch {
                 to,
                 service: ParcelService::Live,

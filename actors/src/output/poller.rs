@@ -3,14 +3,14 @@
 //!
 //! Followers of the same job share each read. The task is idle while no job is followed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actix_rt::time::sleep_until;
 use indexmap::IndexMap;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::output::polls::{POLLED_JOBS_MAX, PollSchedule};
-use meshwork_protocol::sort::CollectOrdered;
+use meshwork_protocol::sort::{CollectOrdered, IntoSorted};
 use meshwork_protocol::store::jobs::output::{
     ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds,
 };
@@ -132,7 +132,7 @@ impl PollerTask {
 
     /// Answers commands, and returns the jobs to poll now.
     async fn serve(&mut self, batch: Vec<PollerCommand>) -> Vec<JobId> {
-        let (mut jobs, mut reads) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut jobs, mut reads) = (BTreeSet::new(), IndexMap::<_, Vec<_>>::new());
         let now = self.now();
         for command in batch {
             match command {
@@ -151,7 +151,7 @@ impl PollerTask {
                 }
             }
         }
-        for (request, callers) in reads {
+        for (request, callers) in reads.into_sorted() {
             let page = self.store.call(request).await;
             self.schedule.hurry(now, request.job);
             for caller in callers {

@@ -1,5 +1,6 @@
 //! The [`Signal`] trait, the request that sends a signal, and its JSON and SQL forms.
 
+use indexmap::IndexMap;
 use meshwork_protocol::bounds::KEY_BYTES_MAX;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
@@ -270,8 +271,7 @@ impl From<SignalJson> for SendSignal {
 /// Parses a row of the SQLite inbox as a signal. Returns `None` unless the row is a JSON object
 /// with the field `signal`.
 pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
-    let fields: std::collections::BTreeMap<String, IgnoredAny> =
-        serde_json::from_slice(text).ok()?;
+    let fields: IndexMap<String, IgnoredAny> = serde_json::from_slice(text).ok()?;
     fields.contains_key("signal").then(|| {
         let json: SignalJson = serde_json::from_slice(text).map_err(|e| e.to_string())?;
         SendSignal::from(json).into_post().map_err(|e| e.to_string())

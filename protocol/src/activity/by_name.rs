@@ -1,7 +1,6 @@
 //! A bounded table of statistics, keyed by tenant or handler name.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of tenants that get their own label in a node's metrics. The same maximum
@@ -20,7 +19,11 @@ pub const OTHER: &str = "other";
 /// the life of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ByName<V>(BTreeMap<String, V>);
+pub struct ByName<V>(
+    #[serde(deserialize_with = "crate::sort::deserialize_sorted")]
+    #[serde(bound(deserialize = "V: Deserialize<'de>"))]
+    IndexMap<String, V>,
+);
 
 impl<V: Default> ByName<V> {
     /// Returns the label under which `name` is counted. This is `name` itself, or `other` if `name`
@@ -31,11 +34,10 @@ impl<V: Default> ByName<V> {
 
     /// Returns the row in which `name` is counted, creating the row if necessary.
     pub fn row(&mut self, name: &str) -> &mut V {
-        let name = self.label(name);
-        if !self.0.contains_key(name) {
-            self.0.insert(name.to_owned(), V::default());
-        }
-        self.0.get_mut(name).expect("it was there, or was made")
+        let known = self.0.get_index_of(name).or_else(|| self.0.get_index_of(self.label(name)));
+        let nth =
+            known.unwrap_or_else(|| self.0.insert_sorted(self.label(name).into(), V::default()).0);
+        &mut self.0[nth]
     }
 
     /// Returns the row with exactly this name, if there is one.

@@ -4,8 +4,9 @@
 //! moves between them. The node therefore counts as idle only after several readings in a row have
 //! found no work, and it has started and finished no job in between.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::Owner;
@@ -20,7 +21,7 @@ const QUIET_READINGS: u32 = 3;
 #[derive(Clone, Debug, Default)]
 pub struct IdleReading {
     /// The leases of other nodes, with their renewal counts.
-    pub leases: BTreeMap<Owner, u64>,
+    pub leases: IndexMap<Owner, u64>,
     /// The jobs that wait in the store for this node.
     pub upcoming: Upcoming,
     /// Whether the store shows jobs as claimed by this node.
@@ -36,7 +37,7 @@ pub struct IdleWatch {
     /// The leases from the first reading that have neither been renewed nor ended since. The node
     /// waits for them, because they may belong to crashed workers. If every later worker exited
     /// within a lease term, nobody would recover those workers' jobs.
-    doubted: Option<BTreeMap<Owner, u64>>,
+    doubted: Option<IndexMap<Owner, u64>>,
     activity: u64,
     /// How many more readings must find no work before the node counts as idle.
     missing: u32,

@@ -5,7 +5,6 @@
 //! as having no handlers. A node that might be unable to run a job is therefore never given it,
 //! offered it or notified of it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use indexmap::{IndexMap, IndexSet};
@@ -26,7 +25,8 @@ const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 pub struct MemberHandlers {
     me: NodeId,
     here: HandlerSet,
-    others: BTreeMap<NodeId, HandlersDigest>,
+    /// Sorted by key.
+    others: IndexMap<NodeId, HandlersDigest>,
     sets: IndexMap<HandlersDigest, HandlerSet>,
     /// When to read each unknown set, or `None` while its read is in flight.
     reads: IndexMap<HandlersDigest, Option<Instant>>,
@@ -37,12 +37,13 @@ impl MemberHandlers {
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
         let sets = sets.into_iter().map(|set| (set.digest(), set)).collect();
-        Self { me, here, others: BTreeMap::new(), sets, reads: IndexMap::new() }
+        Self { me, here, others: IndexMap::new(), sets, reads: IndexMap::new() }
     }
 
     /// Replaces the present peers and their handler digests, and drops unused sets. Returns `true`
     /// if anything changed.
-    pub fn set_others(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) -> bool {
+    pub fn set_others(&mut self, now: Instant, others: IndexMap<NodeId, HandlersDigest>) -> bool {
+        let others = others.into_sorted();
         let changed = self.others != others;
         let present: IndexSet<HandlersDigest> = others.values().copied().collect();
         let present = present.into_sorted();
@@ -84,8 +85,13 @@ impl MemberHandlers {
     }
 
     /// Returns the digests of the handler sets of all present members, including this node.
-    pub fn digests(&self) -> BTreeSet<HandlersDigest> {
-        self.others.values().copied().chain([self.here.digest()]).collect()
+    pub fn digests(&self) -> IndexSet<HandlersDigest> {
+        self.others
+            .values()
+            .copied()
+            .chain([self.here.digest()])
+            .collect::<IndexSet<_>>()
+            .into_sorted()
     }
 
     /// Returns a snapshot of the other members whose handlers are known.
@@ -140,10 +146,10 @@ mod tests {
         assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));
         let digests = [("b", &xy), ("c", &y), ("d", &xy), ("e", &handlers(&[]))];
-        let digests: BTreeMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
+        let digests: IndexMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
         assert!(it.set_others(at_ms(0), digests.clone()) && !it.set_others(at_ms(0), digests));
         let reads = [it.next_read(at_ms(0)), it.next_read(at_ms(0)), it.next_read(at_ms(0))];
-        let unknown: BTreeSet<_> = reads.into_iter().flatten().collect();
+        let unknown: IndexSet<_> = reads.into_iter().flatten().collect();
         assert_eq!(unknown, [xy.digest(), y.digest()].into(), "each once");
         assert_eq!(it.others(&job("y")).count(), 0);
         it.read(at_ms(1), xy.digest(), Some(xy.clone()));

@@ -22,7 +22,7 @@
 //! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
 //! is alone or partitioned therefore keeps running all jobs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use indexmap::{IndexMap, IndexSet};
@@ -148,7 +148,8 @@ struct Diversion {
 pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
     history: IndexMap<HandlerName, VecDeque<AttemptSample>>,
-    trials: BTreeMap<JobScope, Trial>,
+    /// Sorted by key.
+    trials: IndexMap<JobScope, Trial>,
     /// For each scope whose jobs failed about as often on the peers, the earliest time for another
     /// trial.
     cooldowns: IndexMap<JobScope, Instant>,
@@ -332,7 +333,7 @@ impl Quarantine {
             ask_at: now,
             diversion: None,
         };
-        self.trials.insert(scope, trial);
+        self.trials.insert_sorted(scope, trial);
     }
 
     fn continue_trial(&mut self, now: Instant, scope: &JobScope, has_failed: bool) {
@@ -411,7 +412,7 @@ impl Quarantine {
     fn end_trial(&mut self, now: Instant, scope: &JobScope) {
         let history = self.history.get_mut(&scope.handler).into_iter().flatten();
         history.filter(|it| scope.has_tenant(&it.tenant)).for_each(|it| it.is_settled = true);
-        let diversion = self.trials.remove(scope).and_then(|trial| trial.diversion);
+        let diversion = self.trials.shift_remove(scope).and_then(|trial| trial.diversion);
         self.cooldowns.retain(|_, until| now < *until);
         if diversion.is_none() && self.cooldowns.len() < TRIALS_MAX {
             self.cooldowns.insert(scope.clone(), now + TRIAL_COOLDOWN);

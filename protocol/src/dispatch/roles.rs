@@ -18,11 +18,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::IndexMap;
+
 use crate::id::NodeId;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::member::links::Links;
 use crate::member::{Member, MemberState};
-use crate::sort::CollectOrdered;
+use crate::sort::{CollectOrdered, IntoSorted};
 
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +69,7 @@ pub struct Roles {
     has_handlers: bool,
     mesh_peers: usize,
     /// The other members of each group, in the order of their names.
-    groups: BTreeMap<HandlersDigest, Vec<NodeId>>,
+    groups: IndexMap<HandlersDigest, Vec<NodeId>>,
     unlinked: BTreeSet<NodeId>,
     is_poller: bool,
     is_first: bool,
@@ -76,7 +78,7 @@ pub struct Roles {
 impl Roles {
     /// Returns the roles of the node `me`, which runs the handlers `here`.
     pub fn new(me: NodeId, here: &HandlerSet, others: &BTreeMap<NodeId, PeerProfile>) -> Self {
-        let mut groups = BTreeMap::<_, Vec<NodeId>>::new();
+        let mut groups = IndexMap::<_, Vec<NodeId>>::new();
         for (node, peer) in others {
             groups.entry(peer.handlers).or_default().push(node.clone());
         }
@@ -90,7 +92,7 @@ impl Roles {
             here: here.digest(),
             has_handlers: !here.is_empty(),
             mesh_peers: others.len(),
-            groups,
+            groups: groups.into_sorted(),
             me,
         }
     }

@@ -3,7 +3,6 @@
 //!
 //! The jobs can be on several nodes, so each job adds its call to a per-limit record in the store.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,7 +69,8 @@ pub struct WaitingCall {
 /// limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct WaitingCalls {
-    calls: BTreeSet<WaitingCall>,
+    /// Sorted, with at most one call per caller.
+    calls: Vec<WaitingCall>,
 }
 
 impl WaitingCalls {
@@ -95,13 +95,13 @@ impl WaitingCalls {
     pub fn add(&mut self, call: WaitingCall) {
         let is_new = self.calls.iter().all(|it| it.caller != call.caller);
         if is_new && self.calls.len() < WAITING_CALLS_MAX {
-            self.calls.insert(call);
+            self.calls.insert(self.calls.partition_point(|it| *it < call), call);
         }
     }
 
     /// Removes a call.
     pub fn remove(&mut self, call: &WaitingCall) {
-        self.calls.remove(call);
+        self.calls.retain(|it| it != call);
     }
 
     /// Returns the jobs whose rows [`confirm`](Self::confirm) needs.

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use self::actor::{Actor, ActorCall, ActorPhase, CachedActor, Novelty, ReadNeed};
 pub use self::effect::{Effect, Event, HostRequest, Input, Response};
@@ -81,7 +81,7 @@ pub struct HostConfig {
     /// The handlers that callers on this node are allowed to send jobs to.
     pub known: KnownHandlers,
     /// The handlers of messages, each with the name of its actors' type.
-    pub types: BTreeMap<HandlerName, Arc<str>>,
+    pub types: IndexMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
     pub policies: IndexMap<HandlerName, HandlerRetries>,
     /// The limits that apply to this node alone.
@@ -109,7 +109,7 @@ pub struct Host {
     config: HostConfig,
     /// The message handlers that this node runs, and the names of their actor types.
     accepts: HandlerSet,
-    kinds: BTreeSet<Arc<str>>,
+    kinds: IndexSet<Arc<str>>,
     owner: Owner,
     is_leased: bool,
     is_draining: bool,
@@ -161,7 +161,7 @@ pub struct Host {
     // The other nodes.
     mesh: MeshView,
     /// The peers in backoff, which are sent no frames until the given time.
-    unlinked: BTreeMap<NodeId, Instant>,
+    unlinked: IndexMap<NodeId, Instant>,
     /// Until this time, a repeated call is treated as a possible cause of a recent crash.
     suspects_repeats_until: Instant,
     readers: Readers,
@@ -188,14 +188,14 @@ impl Host {
         let others = config
             .here
             .names()
-            .filter(|it| !config.types.contains_key(it))
+            .filter(|it| !config.types.contains_key(*it))
             .cloned()
             .collect_ordered();
         let weights = NodeGates::new(config.sharing.clone()).begin_claim().options;
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
             accepts: config.here.only(|handler| config.types.contains_key(handler)),
-            kinds: config.types.values().cloned().collect_ordered(),
+            kinds: config.types.values().cloned().collect(),
             is_leased: true,
             is_draining: false,
             is_closed: false,
@@ -221,7 +221,7 @@ impl Host {
             storing: IndexMap::new(),
             clearances: IndexMap::new(),
             mesh: MeshView::alone(&owner.node, &config.here),
-            unlinked: BTreeMap::new(),
+            unlinked: IndexMap::new(),
             suspects_repeats_until: Instant::ZERO,
             readers: Readers::default(),
             intake: Intake::new(

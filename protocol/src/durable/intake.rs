@@ -4,9 +4,11 @@
 //! dispatcher. Its claims skip the handlers of ordinary jobs, so a backlog of jobs cannot delay
 //! messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::bounds::MESSAGE_WAIT;
 use crate::bounds::RIVAL_CHECK;
@@ -54,7 +56,7 @@ pub(super) struct Intake {
     skipped: Option<ClaimFilter>,
     /// The nodes that were recently nudged about messages reserved for them, each with the time of
     /// the nudge.
-    nudged: BTreeMap<NodeId, Instant>,
+    nudged: IndexMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
     pub(super) effects: Vec<IntakeEffect>,
@@ -80,7 +82,7 @@ impl Intake {
             permits: PermitTracker::default(),
             claim: None,
             skipped: None,
-            nudged: BTreeMap::new(),
+            nudged: IndexMap::new(),
             busy_until: Instant::ZERO,
             paused_until: None,
             effects: Vec::new(),

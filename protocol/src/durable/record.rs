@@ -1,9 +1,10 @@
 //! The stored form of an actor, its address and its timers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -111,7 +112,11 @@ impl TimerEntry {
 /// An actor's timers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Timers(pub BTreeMap<String, TimerEntry>);
+pub struct Timers(
+    /// Sorted by name, which is also the stored order.
+    #[serde(deserialize_with = "crate::sort::deserialize_sorted")]
+    pub IndexMap<String, TimerEntry>,
+);
 
 impl Timers {
     /// Returns `true` if there is no timer.
@@ -147,7 +152,7 @@ impl Timers {
         node: &NodeId,
     ) -> Option<NewJob> {
         let name = self.0.iter().find(|(_, it)| it.message() == message.id)?.0.clone();
-        let timer = self.0.remove(&name)?;
+        let timer = self.0.shift_remove(&name)?;
         let TimerEntry::Repeating { every_ms, previous, delays, .. } = timer else { return None };
         let ms = every_ms - (late.as_millis() % u128::from(every_ms.max(1))) as u64;
         let job = next_job(message, ms, node);
@@ -157,7 +162,7 @@ impl Timers {
             previous: Some(message.id),
             delays: if previous.is_some() { 0 } else { delays },
         };
-        self.0.insert(name, timer);
+        self.0.insert_sorted(name, timer);
         Some(job)
     }
 

@@ -198,7 +198,7 @@ impl TurnSlots {
 
     /// Returns the tenants, handlers and queues that a claim must skip. `types` maps each handler
     /// to its actor type.
-    pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> ClaimFilter {
+    pub(super) fn exclusions(&self, types: &IndexMap<HandlerName, Arc<str>>) -> ClaimFilter {
         let mut except = ClaimFilter::default();
         let tenants = self.by_tenant.iter().filter(|(_, taken)| **taken * 2 >= TENANT_TURNS_MAX);
         except.tenants.extend(tenants.map(|(tenant, _)| tenant.clone()));

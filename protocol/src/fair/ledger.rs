@@ -8,7 +8,6 @@
 //! Source: Metwally, Agrawal, El Abbadi, *Efficient computation of frequent and top-k elements in
 //! data streams* (ICDT 2005).
 
-use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -67,7 +66,8 @@ impl Usage {
 pub struct Ledger<K> {
     /// Each tenant's rank and usage. The rank is the tenant's busy time plus the rank of the row
     /// that it evicted.
-    rows: BTreeMap<K, (Duration, Usage)>,
+    /// Sorted by key.
+    rows: IndexMap<K, (Duration, Usage)>,
     others: Usage,
     /// For each tenant in `rows`, the total duration of its polls that stalled their thread.
     stalls: IndexMap<K, Duration>,
@@ -75,7 +75,7 @@ pub struct Ledger<K> {
 
 impl<K> Default for Ledger<K> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), others: Usage::default(), stalls: IndexMap::new() }
+        Self { rows: IndexMap::new(), others: Usage::default(), stalls: IndexMap::new() }
     }
 }
 
@@ -95,13 +95,13 @@ impl<K: Ord + Hash + Clone> Ledger<K> {
         if self.rows.len() >= TENANTS_REPORTED_MAX {
             let lowest = self.rows.iter().min_by_key(|(_, (rank, _))| *rank);
             let Some(lowest) = lowest.map(|(tenant, _)| tenant.clone()) else { return };
-            if let Some((inherited, row)) = self.rows.remove(&lowest) {
+            if let Some((inherited, row)) = self.rows.shift_remove(&lowest) {
                 rank += inherited;
                 self.others.add(&row);
                 self.stalls.swap_remove(&lowest);
             }
         }
-        self.rows.insert(tenant.clone(), (rank, *usage));
+        self.rows.insert_sorted(tenant.clone(), (rank, *usage));
     }
 
     /// Adds `usage`, which includes a poll that has stalled its thread for `took`.

@@ -3,7 +3,6 @@
 //! A signal answers only one wait. Waits for the same signals therefore form a *line*, in the order
 //! in which the handler reached them. Only the first wait, the *head*, polls for a new signal.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -146,7 +145,8 @@ impl Branch {
 /// A handler's active steps. Times are relative to the start of the attempt's first step.
 #[derive(Debug)]
 pub struct Branches {
-    pub(super) all: BTreeMap<Arc<str>, Branch>,
+    /// Sorted by name.
+    pub(super) all: IndexMap<Arc<str>, Branch>,
     /// When the handler last reached or left a step.
     moved_at: Instant,
     moves: u64,
@@ -163,7 +163,7 @@ pub struct Branches {
 impl Branches {
     pub(super) fn new() -> Self {
         Self {
-            all: BTreeMap::new(),
+            all: IndexMap::new(),
             moved_at: Instant::ZERO,
             moves: 0,
             has_advanced: false,
@@ -190,12 +190,12 @@ impl Branches {
             since: now,
             length,
         };
-        self.all.insert(name.into(), branch);
+        self.all.insert_sorted(name.into(), branch);
         (self.moved_at, self.moves) = (now, self.moves + 1);
     }
 
     pub(super) fn remove(&mut self, now: Instant, name: &str) {
-        self.all.remove(name);
+        self.all.shift_remove(name);
         self.rivals.swap_remove(name);
         (self.moved_at, self.moves) = (now, self.moves + 1);
     }

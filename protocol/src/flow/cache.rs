@@ -3,11 +3,11 @@
 //!
 //! The cache holds only data read from the store, never an attempt's own writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
@@ -37,7 +37,7 @@ pub struct KnownFlow {
     /// The flow, with all its steps.
     pub flow: StoredFlow,
     /// The names of the flow's [quiet](crate::store::flows::resume) waits.
-    pub quiet: BTreeSet<Arc<str>>,
+    pub quiet: IndexSet<Arc<str>>,
     token: Option<FencingToken>,
     now_ms: u64,
 }
@@ -68,7 +68,7 @@ impl KnownFlow {
                 steps.iter().map(|it| it.name.clone()).zip(0_usize..).collect();
             self.quiet = earlier.quiet;
             for step in flow.steps {
-                self.quiet.remove(&step.name);
+                self.quiet.swap_remove(&step.name);
                 match positions.get(&step.name) {
                     Some(&position) => steps[position] = step,
                     None => steps.push(step),
@@ -108,7 +108,7 @@ struct CachedFlow {
 #[derive(Debug, Default)]
 pub struct FlowCache {
     entries: IndexMap<JobId, CachedFlow>,
-    by_last_used: BTreeMap<u64, JobId>,
+    by_last_used: BTreeSet<(u64, JobId)>,
     by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
 }
@@ -133,8 +133,8 @@ impl FlowCache {
         if known.flow.steps.len() < CACHED_STEPS_MIN {
             return;
         }
-        let last_used = self.by_last_used.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.by_last_used.insert(last_used, job.spec.id);
+        let last_used = self.by_last_used.last().map_or(0, |(last, _)| last + 1);
+        self.by_last_used.insert((last_used, job.spec.id));
         self.by_expiry.insert((known.expires_ms(), job.spec.id));
         let entry =
             CachedFlow { known: known.clone(), enqueued_ms: job.spec.enqueued_ms, last_used };
@@ -149,7 +149,7 @@ impl FlowCache {
 
     fn remove(&mut self, job: JobId) -> Option<CachedFlow> {
         let entry = self.entries.swap_remove(&job)?;
-        self.by_last_used.remove(&entry.last_used);
+        self.by_last_used.remove(&(entry.last_used, job));
         self.by_expiry.remove(&(entry.known.expires_ms(), job));
         self.bytes -= entry.known.bytes();
         Some(entry)

@@ -12,11 +12,11 @@ mod obstacles;
 mod requests;
 pub(super) mod tries;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use super::bounds::{NOTES_BYTES_MAX, REPLY_SUFFIX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
@@ -179,20 +179,20 @@ pub struct Journal {
     pub has_renewed: bool,
     /// Tracks the step at which the attempt fails, for operators.
     pub failed_steps: FailedStepTracker,
-    steps: BTreeMap<Arc<str>, JournalEntry>,
+    steps: IndexMap<Arc<str>, JournalEntry>,
     history: NoteHistory,
     /// The ranks of the results and failures that have not been replayed.
     unreplayed: BTreeSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
     /// The waits that the handler has reached in this attempt, without getting their answers.
-    unseen: BTreeSet<Arc<str>>,
+    unseen: IndexSet<Arc<str>>,
     /// The names of the steps that limit how long nodes pass the flow to each other. Nodes that
     /// could not decode the flow have stored these steps.
     undecodable_deadlines: Vec<Arc<str>>,
     unsent: UnsentNotes,
     /// The names that the handler has asked for.
-    asked: BTreeSet<Arc<str>>,
+    asked: IndexSet<Arc<str>>,
     /// The stored steps that the handler has yet to request, each with its position.
     unaccounted: IndexMap<Arc<str>, usize>,
     /// The final failures that the handler has got in this attempt, each with its message. A
@@ -232,17 +232,17 @@ impl Journal {
             deadline_ms: None,
             has_renewed: false,
             failed_steps: FailedStepTracker::default(),
-            steps: BTreeMap::new(),
+            steps: IndexMap::new(),
             unreplayed: failures()
                 .map(|it| it.rank)
                 .chain(history.ranks.values().copied())
                 .collect_ordered(),
             frontier: failures().map(|it| it.position).max(),
             is_behind: false,
-            unseen: BTreeSet::new(),
+            unseen: IndexSet::new(),
             undecodable_deadlines: Vec::new(),
             unsent: UnsentNotes::after(&flow.steps, &history),
-            asked: BTreeSet::new(),
+            asked: IndexSet::new(),
             unaccounted: history.accountable(&flow.steps),
             failures: Vec::new(),
             usage: Usage::default(),
@@ -546,21 +546,21 @@ impl Journal {
     pub fn sending(&mut self, name: &str, kind: StepKind) {
         self.steps.insert(name.into(), JournalEntry::Sent);
         self.has_compensations |= matches!(kind, StepKind::Undoable | StepKind::Compensation);
-        self.history.unfinished.remove(name);
-        self.history.interrupted.remove(name);
+        self.history.unfinished.swap_remove(name);
+        self.history.interrupted.swap_remove(name);
     }
 
     /// Parks a sleep or a wait for at most `length`. If `stays_in_memory` is set, the flow is not
     /// suspended meanwhile.
     pub fn wait(&mut self, now: Instant, name: &str, length: Duration, stays_in_memory: bool) {
-        self.history.ranks.remove(name);
+        self.history.ranks.swap_remove(name);
         self.branches.wait(now, name, length, stays_in_memory);
     }
 
     /// Notes that the handler gets the result of a step.
     pub fn pass(&mut self, name: &str) {
         self.failed_steps.note_progress();
-        self.unseen.remove(name);
+        self.unseen.swap_remove(name);
         self.usage.pass(name);
         let is_concurrent = self.branches.all.len() > 1;
         if !self.history.ranks.contains_key(name) {
@@ -591,7 +591,7 @@ impl Journal {
         self.branches.remove(now, name);
         if let Some(&JournalEntry::Running(reserved)) = self.steps.get(name) {
             self.bytes -= reserved;
-            self.steps.remove(name);
+            self.steps.swap_remove(name);
         }
     }
 

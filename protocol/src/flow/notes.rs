@@ -4,7 +4,7 @@
 //! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
 //! A flow whose steps succeed one after another stores none.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use indexmap::{IndexMap, IndexSet};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::retries::{StoredBackoff, is_backoff};
 use crate::id::JobId;
 use crate::job::Claim;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 use crate::store::flows::runs::{AddNotes, StoredFlow};
 use crate::store::{SaveStep, StepRecord, StepValue};
 
@@ -171,25 +171,25 @@ pub(super) struct StoredFailure {
 #[derive(Debug, Default)]
 pub(super) struct NoteHistory {
     /// The position of each result in the replay order.
-    pub(super) ranks: BTreeMap<Arc<str>, u64>,
-    pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
+    pub(super) ranks: IndexMap<Arc<str>, u64>,
+    pub(super) failures: IndexMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) malformed: IndexMap<Arc<str>, Arc<str>>,
     /// Maps each step with an observed failure to the step that the handler started next.
     pub(super) followers: IndexMap<Arc<str>, Arc<str>>,
     /// For each enclosing step, the first position at which its nested steps are stored.
     pub(super) enclosures: IndexMap<Arc<str>, usize>,
-    pub(super) rejected: BTreeSet<Arc<str>>,
+    pub(super) rejected: IndexSet<Arc<str>>,
     /// Maps each undoable step without a result to positions of batches. Each of those batches
     /// records a start of the step's work that has no matching return.
-    pub(super) unfinished: BTreeMap<Arc<str>, Vec<usize>>,
+    pub(super) unfinished: IndexMap<Arc<str>, Vec<usize>>,
     /// The undoable steps whose latest try began, but stored neither a result
     /// nor a failure.
-    pub(super) interrupted: BTreeSet<Arc<str>>,
+    pub(super) interrupted: IndexSet<Arc<str>>,
     /// The latest backoff of each step that has had one.
-    pub(super) backoffs: BTreeMap<Arc<str>, StoredBackoff>,
+    pub(super) backoffs: IndexMap<Arc<str>, StoredBackoff>,
     /// The failures with which the flow died or halted. They are not replayed, but users
     /// still see them in the list of steps until those steps have run again.
-    reopened: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
+    reopened: IndexMap<Arc<str>, VecDeque<StoredFailure>>,
     /// The steps that have ever been reopened.
     pub(super) reopened_steps: IndexSet<Arc<str>>,
     /// The steps of the latest [`Note::Unrequested`].
@@ -221,9 +221,9 @@ impl NoteHistory {
             }
             if !is_notes(step) {
                 history.supersede(&step.name);
-                history.unfinished.remove(&step.name);
+                history.unfinished.swap_remove(&step.name);
                 if !step.awaits.is_empty() {
-                    history.ranks.remove(&step.name);
+                    history.ranks.swap_remove(&step.name);
                 }
                 continue;
             }
@@ -239,15 +239,23 @@ impl NoteHistory {
         if history.is_declared {
             // A try that was reported as failed has committed after all.
             for step in steps.iter().filter(|it| it.result.is_some()) {
-                history.failures.remove(&step.name);
+                history.failures.swap_remove(&step.name);
             }
         } else {
             let is_reused = |(name, failures): &(&Arc<str>, &VecDeque<_>)| {
                 failures.len() > 1 || steps.iter().any(|it| it.name == **name)
             };
-            history.reused_name = history.failures.iter().find(is_reused).map(|it| it.0.clone());
+            history.reused_name =
+                history.failures.iter().filter(is_reused).map(|it| it.0).min().cloned();
         }
-        history
+        // Steps that share a position are listed by name.
+        Self {
+            failures: history.failures.into_sorted(),
+            unfinished: history.unfinished.into_sorted(),
+            backoffs: history.backoffs.into_sorted(),
+            reopened: history.reopened.into_sorted(),
+            ..history
+        }
     }
 
     /// Returns the stored steps that a replay has to request before it begins a new one, each with its
@@ -276,8 +284,8 @@ impl NoteHistory {
     /// Records that a new try of `step` has ended, so that the step's earlier backoff or reopened
     /// failure no longer applies.
     fn supersede(&mut self, step: &str) {
-        self.interrupted.remove(step);
-        self.reopened.remove(step);
+        self.interrupted.swap_remove(step);
+        self.reopened.swap_remove(step);
         self.backoffs.get_mut(step).into_iter().for_each(|it| it.is_current = false);
     }
 
@@ -290,7 +298,7 @@ impl NoteHistory {
             Note::Accepted => self.accepted.extend(self.unrequested.drain(..)),
             Note::Version(_) | Note::Unhandled(_) | Note::AttemptFailed => {}
             Note::Declared => self.is_declared = true,
-            Note::Withdrawn(step) => _ = self.ranks.remove(&step),
+            Note::Withdrawn(step) => _ = self.ranks.swap_remove(&step),
             Note::Passed(step) => _ = self.ranks.insert(step, rank),
             Note::Failed { step, failure, work } => {
                 let failure = StoredFailure { rank, position, failure, work };
@@ -302,15 +310,15 @@ impl NoteHistory {
             Note::Rejected(step) => _ = self.rejected.insert(step),
             Note::Retried(step) => {
                 self.followers.swap_remove(&step);
-                let failures = self.failures.remove_entry(&step);
+                let failures = self.failures.swap_remove_entry(&step);
                 self.reopened.extend(failures.filter(|_| self.is_declared));
             }
             // Keep the wait's rank, because it may get the same outcome again.
             Note::Reopened { malformed: None, .. } => {}
             Note::Reopened { step, malformed: Some(answer) } => {
                 self.followers.swap_remove(&step);
-                self.rejected.remove(&step);
-                self.ranks.remove(&step);
+                self.rejected.swap_remove(&step);
+                self.ranks.swap_remove(&step);
                 self.malformed.insert(step, answer);
             }
             Note::Began(step) => {

@@ -6,14 +6,13 @@
 //!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
 //!   meanwhile, it wakes by itself when the poll is due.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use super::cache::KnownFlow;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -36,11 +35,11 @@ pub struct WaitPolls {
     quiet: IndexMap<Arc<str>, StepRecord>,
     /// The mailbox sources of the waits in `quiet`, except those for which a hint has arrived
     /// since.
-    unready: BTreeSet<u32>,
+    unready: IndexSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
     children: IndexMap<u32, Instant>,
     /// For each wait whose first poll is postponed, the digest of one of its mailbox sources.
-    postponed: BTreeMap<Arc<str>, u32>,
+    postponed: IndexMap<Arc<str>, u32>,
     needs_hold: bool,
 }
 
@@ -55,7 +54,7 @@ impl WaitPolls {
             known.flow.steps.iter().filter(|it| it.result.is_none() && !it.awaits.is_empty());
         Self {
             open: open.map(|step| (step.name.clone(), step.clone())).collect(),
-            unready: sources.map(|source| MailSource(source.clone()).digest()).collect_ordered(),
+            unready: sources.map(|source| MailSource(source.clone()).digest()).collect(),
             quiet: quiet.map(|step| (step.name.clone(), step.clone())).collect(),
             needs_hold: is_serial,
             ..Self::default()
@@ -69,7 +68,7 @@ impl WaitPolls {
 
     /// Records a hint that the mailbox source with this digest might be ready.
     pub fn hint(&mut self, digest: u32) {
-        self.unready.remove(&digest);
+        self.unready.swap_remove(&digest);
         self.children.swap_remove(&digest);
     }
 
@@ -121,12 +120,12 @@ impl WaitPolls {
 
     /// Notes that a wait is about to be polled.
     pub fn polling(&mut self, name: &str) {
-        self.postponed.remove(name);
+        self.postponed.swap_remove(name);
     }
 
     /// Removes the postponed waits, and returns a source digest for each. A flow that cannot stay
     /// in memory uses these as hints, so that the waits poll at once.
     pub fn take_postponed(&mut self) -> Vec<u32> {
-        std::mem::take(&mut self.postponed).into_values().collect()
+        std::mem::take(&mut self.postponed).into_sorted().into_values().collect()
     }
 }

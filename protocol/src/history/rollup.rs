@@ -1,6 +1,5 @@
 //! The figures of the whole mesh for one interval, and how a node's figures are added to them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -9,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
-use crate::sort::IntoSorted;
+use crate::sort::{IntoSorted, SortedEntry};
 use crate::time::micros;
 
 /// The number of name pairs, such as a handler and a queue, that get their own row in a
@@ -34,7 +33,23 @@ const WRITERS_MAX: usize = 128;
 /// the table has twice as many values, any new handler is counted under `OTHER` too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct HandlerTable<T>(BTreeMap<String, BTreeMap<String, T>>);
+pub struct HandlerTable<T>(
+    #[serde(deserialize_with = "deserialize_rows", bound(deserialize = "T: Deserialize<'de>"))]
+    Rows<T>,
+);
+
+/// The rows of a [`HandlerTable`]. Both levels are sorted by name.
+type Rows<T> = IndexMap<String, IndexMap<String, T>>;
+
+fn deserialize_rows<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Rows<T>, D::Error> {
+    let mut rows = Rows::deserialize(deserializer)?;
+    for row in rows.values_mut() {
+        *row = std::mem::take(row).into_sorted();
+    }
+    Ok(rows.into_sorted())
+}
 
 impl<T: Default> HandlerTable<T> {
     /// Changes a value, which is added if it is missing.
@@ -43,7 +58,9 @@ impl<T: Default> HandlerTable<T> {
             return change(value);
         }
         let (handler, name) = self.row_key(handler, name, PAIRS_MAX);
-        change(self.0.entry(handler.into()).or_default().entry(name.into()).or_default());
+        change(
+            self.0.entry(handler.into()).or_default_sorted().entry(name.into()).or_default_sorted(),
+        );
     }
 
     /// Returns the names of the row in which `handler` and `name` are counted. Only `max` pairs get
@@ -68,7 +85,7 @@ impl<T: Default> HandlerTable<T> {
     }
 
     pub(super) fn pairs(&self) -> usize {
-        self.0.values().map(BTreeMap::len).sum()
+        self.0.values().map(IndexMap::len).sum()
     }
 
     /// Iterates over the handlers, names and values.

@@ -1,12 +1,11 @@
 //! Finds the handlers that have become much slower on a node, and when that began.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::rollup::{Rollup, RunTotals};
 use crate::activity::OTHER;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 
 /// The smallest slowdown factor that is reported. Load alone can double a run time.
 const FACTOR_MIN: f64 = 3.0;
@@ -33,7 +32,7 @@ pub(super) struct Slowdown {
 
 /// Lists the slowdowns of the handlers that are `wanted`, worst first.
 pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Vec<Slowdown> {
-    let (mut of_nodes, mut of_handlers) = (BTreeMap::new(), BTreeMap::new());
+    let (mut of_nodes, mut of_handlers) = (IndexMap::new(), IndexMap::new());
     let idle = || vec![RunTotals::default(); rollups.len()];
     for (nth, rollup) in rollups.iter().enumerate() {
         for (handler, node, work) in rollup.nodes.iter().filter(|it| it.0 != OTHER && wanted(it.0))
@@ -42,7 +41,7 @@ pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Ve
             of_handlers.entry(handler).or_insert_with(idle)[nth].add(*work);
         }
     }
-    let found = of_nodes.into_iter().filter_map(|((handler, node), own)| {
+    let found = of_nodes.into_sorted().into_iter().filter_map(|((handler, node), own)| {
         let (nth, before_ms, after_ms) = onset(&own, &of_handlers[handler])?;
         Some(Slowdown {
             handler: handler.into(),

@@ -1,9 +1,10 @@
 //! The set of handlers that a node runs, and the digest that identifies this set to other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -11,7 +12,7 @@ use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 use crate::job::defaults::HandlerDefaults;
 use crate::job::queue::{HandlerQueue, QueueSet, queue_name};
-use crate::sort::CollectOrdered;
+use crate::sort::{CollectOrdered, IntoSorted};
 
 /// The maximum number of handlers on one node. A claim has to check the jobs of each handler.
 /// Gossip is unaffected, because it carries only a digest.
@@ -47,7 +48,7 @@ pub struct HandlerSet {
     /// Empty if the node serves every queue.
     queues: Arc<QueueSet>,
     /// Each handler's defaults. Present only in a node's own set, and not part of the digest.
-    defaults: Arc<BTreeMap<HandlerName, HandlerDefaults>>,
+    defaults: Arc<IndexMap<HandlerName, HandlerDefaults>>,
     digest: HandlersDigest,
 }
 
@@ -109,8 +110,8 @@ impl HandlerSet {
 
     /// Sets the handlers' default options, which the node writes to the store when it registers.
     #[must_use]
-    pub fn with_defaults(self, defaults: BTreeMap<HandlerName, HandlerDefaults>) -> Self {
-        Self { defaults: defaults.into(), ..self }
+    pub fn with_defaults(self, defaults: IndexMap<HandlerName, HandlerDefaults>) -> Self {
+        Self { defaults: defaults.into_sorted().into(), ..self }
     }
 
     /// Returns each handler with its defaults, in the order of their names.

@@ -3,11 +3,9 @@
 //! Subscribers free updates on their own threads, so the hub only counts the bytes that it adds. It
 //! measures the backlogs when that count exceeds the budget.
 
-use std::collections::BTreeMap;
-
 use super::effect::SubjectUpdate;
 use super::frame::LivePayload;
-use crate::sort::CollectOrdered;
+use crate::sort::OrderBy;
 use crate::time::Instant;
 
 /// The maximum size of the unread updates of one node or client. A small container can hold it.
@@ -34,16 +32,14 @@ impl UnreadBudget {
     /// which spares the subscribers that keep up.
     pub fn evict(&mut self, backlogs: &[(Instant, usize)]) -> Vec<usize> {
         self.0 = backlogs.iter().map(|(_, bytes)| bytes).sum();
-        let mut by_age: BTreeMap<_, _> = backlogs
-            .iter()
-            .enumerate()
-            .map(|(index, &(since, bytes))| ((since, index), bytes))
-            .collect_ordered();
+        let mut by_age = Vec::from_iter(0..backlogs.len());
+        by_age.order_by_key(|index| backlogs[*index].0);
         let mut evicted = Vec::new();
-        while self.0 > UNREAD_BYTES_KEPT
-            && let Some(((_, index), bytes)) = by_age.pop_first()
-        {
-            self.0 -= bytes;
+        for index in by_age {
+            if self.0 <= UNREAD_BYTES_KEPT {
+                break;
+            }
+            self.0 -= backlogs[index].1;
             evicted.push(index);
         }
         evicted

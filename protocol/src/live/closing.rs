@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indexmap::IndexMap;
+
 use super::bounds::{FLUSH_WAIT, RELEASE_WAIT};
 use super::directory::PeerListing;
 use super::effect::{Effect, Effects};
 use super::frame::HubFrame;
 use crate::id::{Generation, NodeId};
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::time::Instant;
 
 /// The base of the numbers in the `Probe` frames that a stopping hub sends. An ordinary probe
@@ -37,7 +39,7 @@ pub(super) struct Closing {
     last_probe: u64,
     /// The clients that must be told to use another node, each with the numbers of the messages
     /// that this node has refused to publish.
-    clients: BTreeMap<NodeId, Vec<u64>>,
+    clients: IndexMap<NodeId, Vec<u64>>,
 }
 
 impl Closing {
@@ -49,7 +51,7 @@ impl Closing {
             flushed: BTreeSet::new(),
             awaited: BTreeMap::new(),
             last_probe: FINAL_PROBES,
-            clients: clients.into_iter().map(|it| (it, Vec::new())).collect_ordered(),
+            clients: clients.into_iter().map(|it| (it, Vec::new())).collect(),
         }
     }
 
@@ -108,7 +110,7 @@ impl Closing {
             (self.phase, self.until) = (ClosingPhase::Releasing, now + RELEASE_WAIT);
             self.awaited.clear();
         }
-        while let Some((client, numbers)) = self.clients.pop_first() {
+        for (client, numbers) in std::mem::take(&mut self.clients).into_sorted() {
             effects.push_back(Effect::Send(client.clone(), HubFrame::Goodbye(self.generation)));
             effects.extend(
                 numbers.into_iter().map(|it| Effect::Send(client.clone(), HubFrame::Refused(it))),

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
+use crate::sort::{IntoSorted, OrderBy};
 use crate::time::Instant;
 
 /// How long a client waits for a node to publish its message. An unread parcel is returned to its
@@ -26,7 +29,7 @@ struct Forward {
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
-    unsent: BTreeMap<u64, Forward>,
+    unsent: IndexMap<u64, Forward>,
     /// The messages that `via` has not answered, each with its deadline.
     sent: BTreeMap<u64, (Forward, Instant)>,
     /// The node that gets all messages until it stops. Using one node keeps the messages in order.
@@ -78,14 +81,19 @@ impl Forwards {
             self.via = live.keys().nth(self.choices % live.len().max(1)).cloned();
         }
         let Some(node) = &self.via else {
-            let failed = self
-                .unsent
-                .extract_if(.., |_, it| it.queued_at + CLIENT_LAG <= now)
-                .collect::<Vec<_>>();
+            let mut failed = Vec::new();
+            self.unsent.retain(|number, it| {
+                let is_late = it.queued_at + CLIENT_LAG <= now;
+                if is_late {
+                    failed.push(*number);
+                }
+                !is_late
+            });
+            failed.order_by(Ord::cmp);
             return effects
-                .extend(failed.into_iter().map(|(number, _)| Effect::Forwarded(number, false)));
+                .extend(failed.into_iter().map(|number| Effect::Forwarded(number, false)));
         };
-        for (number, forward) in std::mem::take(&mut self.unsent) {
+        for (number, forward) in std::mem::take(&mut self.unsent).into_sorted() {
             let frame = HubFrame::Forward(number, forward.subject.clone(), forward.message.clone());
             effects.push_back(Effect::Send(node.clone(), frame));
             self.sent.insert(number, (forward, now + FORWARD_WAIT));

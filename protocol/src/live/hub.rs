@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use indexmap::IndexMap;
+
 use super::bounds::TICK;
 use super::closing::Closing;
 use super::directory::{Directory, PeerListing};
@@ -62,7 +64,7 @@ pub struct Hub {
     greeting: Option<Greeting>,
     closing: Option<Closing>,
     /// When each client has last published through this node.
-    clients: BTreeMap<NodeId, Instant>,
+    clients: IndexMap<NodeId, Instant>,
     is_finding_peers: bool,
     tick_at: Option<Instant>,
     effects: Effects,
@@ -80,7 +82,7 @@ impl Hub {
             generation: Generation(0),
             greeting: None,
             closing: None,
-            clients: BTreeMap::new(),
+            clients: IndexMap::new(),
             is_finding_peers: false,
             tick_at: None,
             effects: Effects::new(),

@@ -36,7 +36,7 @@ struct Starting {
 
 #[derive(Debug, Default)]
 pub(super) struct Interests {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, ReceiveState>>,
+    subjects: BTreeMap<Subject, IndexMap<NodeId, ReceiveState>>,
     starting: IndexMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
     peers: IndexMap<NodeId, (Generation, Instant)>,
@@ -88,7 +88,7 @@ impl Interests {
     /// Adds a subject, which the next call of [`set_peers`](Self::set_peers) registers.
     pub(super) fn add(&mut self, now: Instant, subject: Subject) {
         self.starting.insert(subject.clone(), Starting { since: now, awaited: None });
-        self.subjects.insert(subject, BTreeMap::new());
+        self.subjects.insert(subject, IndexMap::new());
     }
 
     pub(super) fn remove(&mut self, subject: &Subject, effects: &mut Effects) {
@@ -155,7 +155,7 @@ impl Interests {
             // Keep the position of a restarted node, because that position might already come from
             // the new process.
             if is_gone {
-                nodes.remove(node);
+                nodes.swap_remove(node);
             }
             if !is_whole && !self.starting.contains_key(subject) {
                 self.updates.push_back(reset(subject, 0));
@@ -182,7 +182,7 @@ impl Interests {
     fn forget_if_silent(&mut self, now: Instant, node: &NodeId) {
         for (subject, nodes) in &mut self.subjects {
             if nodes.get(node).is_some_and(|it| it.heard_at + TERM <= now) {
-                nodes.remove(node);
+                nodes.swap_remove(node);
                 if !self.starting.contains_key(subject) {
                     self.updates.push_back(reset(subject, 0));
                 }

@@ -11,7 +11,7 @@ use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload, MessagePosition, batches};
 use super::subject::Subject;
 use crate::id::{NodeId, Tenant};
-use crate::sort::CollectOrdered;
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -101,14 +101,15 @@ fn weight(subject: &Subject, messages: &[LivePayload]) -> u64 {
 #[derive(Debug, Default)]
 struct FirstMessages {
     /// For each subject, the buffered messages and the peers that were already sent them.
-    by_subject: BTreeMap<Subject, (Vec<LivePayload>, BTreeSet<NodeId>)>,
+    by_subject: IndexMap<Subject, (Vec<LivePayload>, BTreeSet<NodeId>)>,
     topic_bytes: u64,
     state_bytes: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct RemoteSubscribers {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, PeerSubscription>>,
+    /// The subscribers of a subject are sorted by name.
+    subjects: BTreeMap<Subject, IndexMap<NodeId, PeerSubscription>>,
     peers: IndexMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
@@ -150,7 +151,7 @@ impl RemoteSubscribers {
     pub(super) fn drop_first_messages(&mut self, effects: &mut Effects) {
         let first = self.first_messages.take().unwrap_or_default();
         for (subject, _) in
-            first.by_subject.iter().filter(|(_, (messages, _))| !messages.is_empty())
+            first.by_subject.into_sorted().iter().filter(|(_, (messages, _))| !messages.is_empty())
         {
             self.note_published(subject, &[], effects);
         }
@@ -220,7 +221,7 @@ impl RemoteSubscribers {
             if registrations.is_empty() {
                 effects.push_back(Effect::Wanted(subject.clone(), true));
             }
-            registrations.insert(node.clone(), PeerSubscription { next, until: now + TERM });
+            registrations.insert_sorted(node.clone(), PeerSubscription { next, until: now + TERM });
             positions.push((subject, next));
         }
         effects.push_back(Effect::Send(node.clone(), self.frame_of(positions)));
@@ -248,7 +249,8 @@ impl RemoteSubscribers {
 
     pub(super) fn remove(&mut self, node: &NodeId, subject: Subject, effects: &mut Effects) {
         let Some(registrations) = self.subjects.get_mut(&subject) else { return };
-        if let (Some(_), Some(peer)) = (registrations.remove(node), self.peers.get_mut(node)) {
+        if let (Some(_), Some(peer)) = (registrations.shift_remove(node), self.peers.get_mut(node))
+        {
             peer.registrations -= 1;
         }
         if registrations.is_empty() {

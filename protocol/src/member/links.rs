@@ -5,14 +5,15 @@
 //! share the hash ring and the jobs, but only through the store. `jobs/lease/link_watch.rs` decides
 //! which nodes are unlinked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::handlers::HandlersDigest;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 
 /// Why a live node is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub struct Unlinked {
 
 /// A snapshot of the unlinked nodes. It lags behind the store by up to one scan of the leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Links(BTreeMap<NodeId, Unlinked>);
+pub struct Links(IndexMap<NodeId, Unlinked>);
 
 impl Links {
     /// Returns `true` if no node is known to be unlinked.
@@ -74,7 +75,7 @@ impl Links {
 
 impl FromIterator<(NodeId, Unlinked)> for Links {
     fn from_iter<I: IntoIterator<Item = (NodeId, Unlinked)>>(nodes: I) -> Self {
-        Self(nodes.into_iter().collect_ordered())
+        Self(nodes.into_iter().collect::<IndexMap<_, _>>().into_sorted())
     }
 }
 

@@ -1,15 +1,15 @@
 //! Node tags: key-value metadata such as a zone, a role or a version.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::bounds::TAGS_BYTES_MAX;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 
 /// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
 /// clone.
@@ -29,7 +29,10 @@ use crate::sort::CollectOrdered;
 /// ```
 #[doc(alias = "labels")]
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Tags(Option<Arc<BTreeMap<Box<str>, Box<str>>>>);
+pub struct Tags(Option<Arc<SortedTags>>);
+
+/// Keys and values, sorted by key.
+type SortedTags = Vec<(Box<str>, Box<str>)>;
 
 /// The error returned for invalid tags. The node keeps the tags that it had.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,10 +64,11 @@ impl Tags {
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagsError> {
         let tags = tags.into_iter().map(|(key, value)| (key.into().into(), value.into().into()));
-        Self::of(tags.into_iter().collect_ordered::<BTreeMap<_, _>>())
+        Self::of(tags.collect())
     }
 
-    fn of(tags: BTreeMap<Box<str>, Box<str>>) -> Result<Self, TagsError> {
+    fn of(tags: IndexMap<Box<str>, Box<str>>) -> Result<Self, TagsError> {
+        let tags = Vec::from_iter(tags.into_sorted());
         for (key, value) in &tags {
             if key.is_empty() {
                 return Err(TagsError::NoKey);
@@ -88,7 +92,7 @@ impl Tags {
 
     /// Returns the value of `key`, if it is set.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.0.as_ref()?.get(key).map(|value| &**value)
+        self.iter().find(|(it, _)| *it == key).map(|(_, value)| value)
     }
 
     /// Iterates over the key-value pairs, sorted by key.
@@ -136,7 +140,7 @@ impl<'de> Deserialize<'de> for Tags {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Tags, A::Error> {
-                let mut tags = BTreeMap::new();
+                let mut tags = IndexMap::new();
                 while let Some((TagText(key), TagText(value))) = map.next_entry()? {
                     tags.insert(key, value);
                     // Each tag takes at least two bytes.

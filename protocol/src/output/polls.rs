@@ -5,12 +5,12 @@
 //! [revision](ReadRevisions). Checks do not rely on announcements from the node that changed the
 //! job, so they find every change.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indexmap::IndexMap;
 
 use crate::id::JobId;
+use crate::sort::IntoSorted;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
@@ -38,7 +38,7 @@ struct LastCheck {
 /// The followed jobs of one process.
 #[derive(Debug, Default)]
 pub struct PollSchedule {
-    active_until: BTreeMap<JobId, Instant>,
+    active_until: IndexMap<JobId, Instant>,
     polled_at: Instant,
     pause: Duration,
     idle: IndexMap<JobId, LastCheck>,
@@ -90,6 +90,7 @@ impl PollSchedule {
         if self.idle.is_empty() {
             self.checked_at = now;
         }
+        self.active_until = std::mem::take(&mut self.active_until).into_sorted();
         let jobs = self.active_until.keys().copied().collect();
         self.active_until.retain(|job, until| {
             if *until <= now {
@@ -153,7 +154,7 @@ mod tests {
     struct World {
         schedule: PollSchedule,
         now: Instant,
-        revisions: BTreeMap<JobId, i64>,
+        revisions: IndexMap<JobId, i64>,
         writes: i64,
     }
 

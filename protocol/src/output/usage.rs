@@ -1,8 +1,8 @@
 //! Measures the items of a job's output that no reset has withdrawn.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
 use super::entry::{OutputEntry, Reset};
@@ -27,7 +27,7 @@ struct Extent {
 #[derive(Debug, Default)]
 pub(super) struct OutputUsage {
     pub(super) bytes: u64,
-    steps: BTreeMap<Arc<str>, Extent>,
+    steps: IndexMap<Arc<str>, Extent>,
     /// The items outside of steps, with their offsets.
     loose: Vec<(u64, Extent)>,
     /// The step of the last item.
@@ -54,7 +54,7 @@ impl OutputUsage {
                 (self.bytes, self.end) = (self.bytes + bytes, start + bytes);
             }
             OutputEntry::Reset(Reset { step: Some(step), .. }) => {
-                self.bytes -= self.steps.remove(step).map_or(0, |it| it.bytes);
+                self.bytes -= self.steps.swap_remove(step).map_or(0, |it| it.bytes);
             }
             OutputEntry::Reset(reset) => {
                 self.bytes -= self.loose_bytes(reset.from);

@@ -3,9 +3,10 @@
 //! A step that runs again replaces its output items. A job without steps replaces all its items in
 //! each attempt. Such items are called *loose*.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
 use super::bounds::OUTPUT_BYTES_MAX;
@@ -14,6 +15,7 @@ pub use super::usage::ITEM_OVERHEAD;
 use super::usage::{OutputUsage, item_bytes};
 use crate::flow::Journal;
 use crate::id::JobId;
+use crate::sort::IntoSorted;
 use crate::store::StoreResult;
 use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 
@@ -61,7 +63,7 @@ pub struct OutputWriter {
     /// The run that wrote the last chunk of earlier attempts.
     last_run: u32,
     /// For each step, the offset of its first output item that has not been replaced.
-    steps: BTreeMap<Arc<str>, u64>,
+    steps: IndexMap<Arc<str>, u64>,
     /// The offsets of the loose items that earlier attempts have emitted and not withdrawn.
     loose: Vec<u64>,
     unsent: VecDeque<UnsentEntry>,
@@ -115,7 +117,7 @@ impl OutputWriter {
                 self.steps.entry(step).or_insert(offset);
             }
             OutputEntry::Item(item) => self.loose.push(item.offset),
-            OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
+            OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.swap_remove(&step),
             OutputEntry::Reset(reset) => self.loose.retain(|offset| *offset < reset.from),
         }
     }
@@ -126,7 +128,7 @@ impl OutputWriter {
     /// Loose items are withdrawn if the handler has nothing to replay. A flow has them only from
     /// version 0.1, and keeps them unless a rewind has discarded them.
     pub fn resume(&mut self, journal: &Journal) {
-        let mut discarded = self.steps.clone();
+        let mut discarded = self.steps.clone().into_sorted();
         discarded.retain(|step, _| !journal.replays(step));
         discarded.keys().for_each(|step| self.begin_step(step));
         if journal.is_blank() {
@@ -138,7 +140,7 @@ impl OutputWriter {
 
     /// Notes that the work of a step begins, which replaces the items of its earlier runs.
     pub fn begin_step(&mut self, name: &str) {
-        if let Some((step, from)) = self.steps.remove_entry(name) {
+        if let Some((step, from)) = self.steps.swap_remove_entry(name) {
             self.push(
                 OutputEntry::Reset(Reset { offset: self.next, step: Some(step), from }),
                 true,

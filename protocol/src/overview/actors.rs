@@ -26,11 +26,11 @@ pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]
         .filter_map(|it| it.key.as_ref().zip(it.error.as_ref()))
         .collect();
     findings.unreadable_actors = errors.len() as u64;
-    let mut types = BTreeMap::new();
+    let mut types = IndexMap::new();
     for ((tenant, address), error) in errors.into_sorted() {
         types.entry(type_of(address)).or_insert((0, tenant, error)).0 += 1;
     }
-    for (name, (actors, tenant, error)) in types.into_iter().take(ITEMS_MAX) {
+    for (name, (actors, tenant, error)) in types.into_sorted().into_iter().take(ITEMS_MAX) {
         let actors = counted(actors, false, "actor");
         let message = format!("No node can read the state of at least {actors} of type {name}.");
         let remedy = "Deploy a release that can, or replace the state";

@@ -1,7 +1,6 @@
 //! Finds the waiting jobs that are halted, that no node can run, or that a mesh-wide limit holds back.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use indexmap::{IndexMap, IndexSet};
 
@@ -57,9 +56,9 @@ pub(super) struct Blockers<'a> {
     is_served: IndexMap<(&'a HandlerName, &'a QueueName), bool>,
     /// For each unserved handler and queue, the number of waiting jobs, and whether any of them is
     /// due.
-    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
-    halted: BTreeMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
-    gates: BTreeMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
+    unserved: IndexMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
+    halted: IndexMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
+    gates: IndexMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
 }
 
 impl<'a> Blockers<'a> {
@@ -115,7 +114,9 @@ impl<'a> Blockers<'a> {
 
     /// Returns the attention items, grouped by kind. Within a kind, those that affect the most jobs
     /// come first.
-    pub(super) fn attention(&self) -> Vec<Attention> {
+    pub(super) fn attention(mut self) -> Vec<Attention> {
+        (self.halted, self.unserved, self.gates) =
+            (self.halted.into_sorted(), self.unserved.into_sorted(), self.gates.into_sorted());
         let largest = |mut items: Vec<(u64, Attention)>| {
             items.order_by_key(|(jobs, _)| Reverse(*jobs));
             items.into_iter().take(ITEMS_MAX).map(|(_, item)| item)

@@ -176,8 +176,7 @@ pub fn queues(
     adds_queues: bool,
 ) -> Vec<QueueOverview> {
     let unpaused = |row: &QueueOverview| QueueOverview { paused_ms: None, ..row.clone() };
-    let mut rows: BTreeMap<_, _> =
-        counted.iter().map(|row| (&row.queue, unpaused(row))).collect_ordered();
+    let mut rows: IndexMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
     let rates = || reports.iter().flat_map(|node| &node.queues);
     let named = paused.iter().map(|(queue, _)| queue).chain(rates().map(|it| &it.queue));
     for queue in named.filter(|_| adds_queues) {
@@ -192,7 +191,7 @@ pub fn queues(
             row.jobs.failed_per_s += rates.failed_per_s;
         });
     }
-    rows.into_values().collect()
+    rows.into_sorted().into_values().collect()
 }
 
 /// Makes the overview that a node serves.

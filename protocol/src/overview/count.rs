@@ -6,10 +6,10 @@
 //! however large the others are. The ranges that remain incomplete are estimated from a
 //! [sample](super::sample).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 
 use super::attention::Attention;
 use super::blockers::Blockers;
@@ -19,7 +19,7 @@ use super::sum::{Evidence, JobEstimate};
 use crate::history::HandlerTable;
 use crate::id::QueueName;
 use crate::job::handlers::HandlerSet;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
 use crate::store::limits::rules::LimitScope;
@@ -90,11 +90,12 @@ pub struct Count {
     budget: CensusBudget,
     basis: CensusBasis,
     by_tenant: bool,
-    lanes: BTreeMap<i64, Lane>,
+    lanes: IndexMap<i64, Lane>,
     /// The job counts from the most recent scan of each range.
-    read: BTreeMap<RangeId, Vec<JobTally>>,
+    /// Sorted by key.
+    read: IndexMap<RangeId, Vec<JobTally>>,
     /// The ranges that have not been read to their end.
-    open: BTreeSet<RangeId>,
+    open: IndexSet<RangeId>,
     /// The maximum number of jobs read per range in the current round, or `None` after the last
     /// round.
     depth: Option<usize>,
@@ -111,7 +112,7 @@ impl Count {
     pub fn new(budget: CensusBudget, basis: CensusBasis, lanes: Vec<Lane>) -> Self {
         let mut open = [(CensusPart::Held, None), (CensusPart::Dead, None)]
             .into_iter()
-            .collect_ordered::<BTreeSet<_>>();
+            .collect::<IndexSet<_>>();
         for lane in &lanes {
             let later =
                 [CensusPart::Overdue, CensusPart::Parked, CensusPart::Distant, CensusPart::Later];
@@ -124,9 +125,9 @@ impl Count {
             by_tenant: basis.rules.iter().any(|rule| rule.target.scope == LimitScope::Tenant),
             basis,
             lookups: lanes.len() + open.len(),
-            lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect_ordered(),
-            read: BTreeMap::new(),
-            open,
+            lanes: lanes.into_iter().map(|lane| (lane.id, lane)).collect(),
+            read: IndexMap::new(),
+            open: open.into_sorted(),
             depth: Some(0),
             round: VecDeque::new(),
             fronts: Vec::new(),
@@ -216,9 +217,9 @@ impl Count {
             let jobs = tallies.iter().map(|tally| tally.jobs as usize).sum::<usize>();
             self.rows += jobs;
             if jobs < scan.max {
-                self.open.remove(&range);
+                self.open.shift_remove(&range);
             }
-            self.read.insert(range, tallies);
+            self.read.insert_sorted(range, tallies);
         }
     }
 
@@ -271,7 +272,7 @@ impl Count {
 
     /// Marks a count as an estimate if an incompletely read range may contribute to it. This
     /// applies even if no job with the count's status was seen.
-    fn mark_estimates(&self, queues: &mut BTreeMap<QueueName, QueueOverview>) {
+    fn mark_estimates(&self, queues: &mut IndexMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {
                 CensusPart::Distant | CensusPart::Later => {
@@ -300,7 +301,7 @@ impl Count {
         known: &[QueueName],
     ) -> CensusFindings {
         let mut blockers = Blockers::new(&self.basis.rules, sets, paused);
-        let mut sums = BTreeMap::<(QueueName, JobStatus), JobEstimate>::new();
+        let mut sums = IndexMap::<(QueueName, JobStatus), JobEstimate>::new();
         let mut halted = IndexMap::<QueueName, JobEstimate>::new();
         for (evidence, tally) in self.evidence() {
             if tally.is_halted() {
@@ -315,8 +316,10 @@ impl Count {
         let names = names.chain(known).chain([&default]).chain(self.arrivals.keys());
         let names = names.chain(paused.iter().map(|(queue, _)| queue));
         let names = names.chain(sums.keys().map(|(queue, _)| queue));
-        let mut queues: BTreeMap<_, _> =
-            names.map(|name| (name.clone(), QueueOverview::empty(name.clone()))).collect_ordered();
+        let mut queues: IndexMap<_, _> = names
+            .map(|name| (name.clone(), QueueOverview::empty(name.clone())))
+            .collect::<IndexMap<_, _>>()
+            .into_sorted();
         self.mark_estimates(&mut queues);
         for tally in self.evidence().map(|(_, tally)| tally).chain(&self.fronts) {
             if let (JobStatus::Due, Some(row)) = (tally.status, queues.get_mut(&tally.queue)) {
@@ -354,12 +357,12 @@ impl Count {
     }
 
     fn due_by_handler(&self) -> HandlerTable<u64> {
-        let (mut sums, mut table) = (BTreeMap::<_, JobEstimate>::new(), HandlerTable::default());
+        let (mut sums, mut table) = (IndexMap::<_, JobEstimate>::new(), HandlerTable::default());
         for (evidence, it) in self.evidence().filter(|(_, it)| it.status == JobStatus::Due) {
             let handler = it.handler.as_ref().map_or(crate::activity::OTHER, |name| name.as_str());
             sums.entry((handler, it.queue.as_str())).or_default().add(evidence, it.jobs);
         }
-        for ((handler, queue), sum) in sums {
+        for ((handler, queue), sum) in sums.into_sorted() {
             table.update(handler, queue, |jobs| *jobs += sum.jobs());
         }
         table

@@ -4,7 +4,6 @@
 //! [`requests`] lists candidate jobs from the front of each index. Only a few per lane are then
 //! read in full, so the cost is independent of the number of stuck jobs and sleeping flows.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indexmap::{IndexMap, IndexSet};
@@ -88,11 +87,12 @@ fn evenly<'a>(jobs: impl Iterator<Item = &'a StuckCandidate>, max: usize) -> Vec
 /// Chooses up to two jobs per lane for [`add_failing`]: the job with the most attempts, and the
 /// oldest job with the fewest. The latter matters because some failures do not use up an attempt.
 pub fn failing(suspects: &[StuckCandidate]) -> Vec<JobId> {
-    let mut lanes = BTreeMap::<i64, Vec<&StuckCandidate>>::new();
+    let mut lanes = IndexMap::<i64, Vec<&StuckCandidate>>::new();
     for it in suspects.iter().filter(|it| !it.is_behind && it.stop.is_none() && it.error.is_none())
     {
         lanes.entry(it.lane).or_default().push(it);
     }
+    let lanes = lanes.into_sorted();
     let chosen = lanes.values().flat_map(|jobs| {
         let most = jobs.iter().copied().max_by_key(|it| it.attempts);
         let fewest = jobs.iter().copied().min_by_key(|it| (!it.backs_off, it.attempts, it.job));

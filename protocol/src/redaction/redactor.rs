@@ -1,9 +1,8 @@
 //! Applies the redaction rules to each form in which users' data is stored.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -14,7 +13,7 @@ use crate::job::Recorded;
 use crate::job::encoding::MailKind;
 use crate::job::metadata::Metadata;
 use crate::options::EnqueueOptions;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::search::before_quotes;
@@ -186,11 +185,11 @@ impl Redactor<'_> {
     fn outcomes(&mut self, json: &str, children: &ChildHandlers) -> Option<Arc<str>> {
         let json = Some(json).filter(|it| MailKind::Child.answered(it))?;
         let Arrival { source, values } = serde_json::from_str(json).ok()?;
-        let owners: BTreeSet<_> = match children.get(&source) {
+        let owners: IndexSet<_> = match children.get(&source) {
             Some(all) if all.len() == values.len() => {
-                all.iter().map(|it| Some(it.as_str())).collect_ordered()
+                all.iter().map(|it| Some(it.as_str())).collect::<IndexSet<_>>().into_sorted()
             }
-            _ => [None].into_iter().collect_ordered(),
+            _ => [None].into(),
         };
         let redacted = |value: &RawValue| -> Arc<str> {
             let Ok(mut outcome) = read_outcome(value.get()) else { return hidden_json().into() };

@@ -13,9 +13,10 @@ pub mod route;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use self::notifier::Notifier;
@@ -119,7 +120,8 @@ pub struct StoreRoute {
     /// When a payload was last sent or received, if that was within [`CONVERSATION`].
     active_at: Option<Instant>,
     /// The time of the last payload from each recent sender.
-    senders: BTreeMap<NodeId, Instant>,
+    /// Sorted by key.
+    senders: IndexMap<NodeId, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -138,7 +140,7 @@ impl StoreRoute {
             is_expecting: false,
             polled_at: now,
             active_at: None,
-            senders: BTreeMap::new(),
+            senders: IndexMap::new(),
             effects: VecDeque::new(),
         }
     }
@@ -199,7 +201,7 @@ impl StoreRoute {
                 }
                 (Ok(Contents::Payload(service, bytes)), true) => {
                     self.active_at = Some(now);
-                    self.senders.insert(from.clone(), now);
+                    self.senders.insert_sorted(from.clone(), now);
                     self.effects.push_back(Effect::Payload(from, service, bytes));
                 }
                 (Ok(Contents::Payload(service, bytes)), false) => {

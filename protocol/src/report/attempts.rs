@@ -1,6 +1,6 @@
 //! Counts a node's finished attempts by queue, between two reports.
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use super::{AttemptCounts, LastError, REPORT_ERROR_BYTES_MAX};
 use crate::id::{HandlerName, QueueName};
@@ -14,7 +14,8 @@ const QUEUES_MAX: usize = 1_024;
 pub struct RecentAttempts {
     pub(super) total: AttemptCounts,
     /// `None` is the default queue.
-    pub(super) queues: BTreeMap<Option<QueueName>, AttemptCounts>,
+    /// Sorted by key.
+    pub(super) queues: IndexMap<Option<QueueName>, AttemptCounts>,
     pub(super) last_error: Option<LastError>,
 }
 
@@ -50,7 +51,7 @@ impl RecentAttempts {
         if let Some(counts) = self.queues.get_mut(&queue) {
             counts.add(attempt);
         } else if self.queues.len() < QUEUES_MAX {
-            self.queues.insert(queue, attempt);
+            self.queues.insert_sorted(queue, attempt);
         }
     }
 }

@@ -7,8 +7,10 @@
 //! them have to retry.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::net::IpAddr;
+
+use indexmap::IndexMap;
 
 use crate::bounds::MACHINE_NODES_MAX;
 use crate::time::Instant;
@@ -123,12 +125,12 @@ struct PhaseTable {
     free: usize,
     of_source_max: usize,
     /// The connection numbers of each address. No set is empty.
-    by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
+    by_source: IndexMap<IpAddr, BTreeSet<u64>>,
 }
 
 impl PhaseTable {
     fn new(free: usize, of_source_max: usize) -> Self {
-        Self { free, of_source_max, by_source: BTreeMap::new() }
+        Self { free, of_source_max, by_source: IndexMap::new() }
     }
 
     fn insert(&mut self, new: InboundConnection) -> Option<InboundConnection> {
@@ -154,7 +156,7 @@ impl PhaseTable {
         let Some(numbers) = self.by_source.get_mut(&source) else { return };
         self.free += usize::from(numbers.remove(&number));
         if numbers.is_empty() {
-            self.by_source.remove(&source);
+            self.by_source.swap_remove(&source);
         }
     }
 }

@@ -5,14 +5,14 @@
 //! sends back receipts, which acknowledge frames, and [`Progress`] uses them to detect a stalled
 //! stream. [`Backoffs`] delays the attempts to reconnect.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use indexmap::IndexMap;
 
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, NodeId};
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::time::Instant;
 use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
@@ -76,8 +76,9 @@ impl ParcelOutbox {
 
     /// Returns the payloads that have not been completely put into frames. The peer cannot have
     /// received them.
-    pub fn into_unsent(self) -> BTreeMap<ParcelService, Vec<Vec<u8>>> {
-        self.queues.into_iter().map(|(service, queue)| (service, queue.into())).collect_ordered()
+    pub fn into_unsent(self) -> IndexMap<ParcelService, Vec<Vec<u8>>> {
+        let unsent = self.queues.into_iter().map(|(service, queue)| (service, queue.into()));
+        unsent.collect::<IndexMap<_, _>>().into_sorted()
     }
 
     /// Returns whether no payload is queued.

@@ -2,13 +2,14 @@
 //!
 //! Unlike `FuturesUnordered`, this set lets its owner act between any two polls, and remove a future.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
+use indexmap::IndexMap;
 
 use super::requests::AnyResult;
 
@@ -56,7 +57,8 @@ impl Wake for TaskWaker {
 
 #[derive(Default)]
 pub(super) struct Tasks {
-    all: BTreeMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
+    /// Sorted by name.
+    all: IndexMap<Arc<str>, (LocalBoxFuture<'static, AnyResult>, Arc<TaskWaker>)>,
     woken: Arc<Woken>,
     /// The tasks that the current round has yet to poll.
     round: VecDeque<Arc<str>>,
@@ -83,12 +85,12 @@ impl Tasks {
             is_polled: false.into(),
             woken: self.woken.clone(),
         };
-        self.all.insert(name.clone(), (future, waker.into()));
+        self.all.insert_sorted(name.clone(), (future, waker.into()));
         self.round.push_back(name);
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        self.all.remove(name);
+        self.all.shift_remove(name);
     }
 
     /// Begins a round of polling, which covers the tasks that have been woken so far. If a task is
@@ -106,7 +108,7 @@ impl Tasks {
             let Some((future, waker)) = self.all.get_mut(&name) else { continue };
             let polled = waker.poll(future);
             if polled.is_ready() {
-                self.all.remove(&name);
+                self.all.shift_remove(&name);
             }
             return Some((name, polled));
         }

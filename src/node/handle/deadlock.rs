@@ -1,10 +1,10 @@
 //! Checks a job's call to an actor for a [deadlock](meshwork_protocol::durable::deadlock).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
+use indexmap::IndexSet;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::deadlock::{
     DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX, WaitingCall, WaitingCalls, next_check_delay,
@@ -12,6 +12,7 @@ use meshwork_protocol::durable::deadlock::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
+use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk,
 };
@@ -23,7 +24,7 @@ pub(crate) struct DeadlockWatch {
     store: StoreHandle,
     caller: Arc<JobSpec>,
     call: WaitingCall,
-    recorded: BTreeSet<LimitTarget>,
+    recorded: IndexSet<LimitTarget>,
     check_delay: Duration,
 }
 
@@ -34,7 +35,7 @@ impl DeadlockWatch {
             store,
             caller: caller.spec.clone(),
             call,
-            recorded: BTreeSet::new(),
+            recorded: IndexSet::new(),
             check_delay: DEADLOCK_CHECK_EVERY,
         }
     }
@@ -72,7 +73,7 @@ impl DeadlockWatch {
 impl Drop for DeadlockWatch {
     fn drop(&mut self) {
         let Some(arbiter) = Arbiter::try_current() else { return };
-        for name in std::mem::take(&mut self.recorded) {
+        for name in std::mem::take(&mut self.recorded).into_sorted() {
             let (store, call) = (self.store.clone(), self.call);
             arbiter.spawn(async move {
                 for _ in 0..WAITING_CALLS_MAX {

@@ -1,10 +1,10 @@
 //! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use meshwork_actors::jobs::runner::Handlers;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_protocol::dispatch::deque::{DequeConfig, Dispatcher};
@@ -56,7 +56,7 @@ pub(crate) fn membership(
 pub(crate) fn host(
     config: &Config,
     (here, known): (HandlerSet, KnownHandlers),
-    (handlers, types): (&Handlers, BTreeMap<HandlerName, Arc<str>>),
+    (handlers, types): (&Handlers, IndexMap<HandlerName, Arc<str>>),
     sharing: Sharing,
 ) -> HostConfig {
     // Timers fire after half of `affinity_wait`, so a value below 2 ms would cause a busy loop.

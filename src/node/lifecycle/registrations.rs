@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use meshwork_actors::durable::turn_runner::Codecs;
 use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
 use meshwork_actors::request::enqueue::Job;
@@ -60,7 +61,7 @@ pub(crate) struct RegisteredHandlers {
     pub(crate) limits: BTreeMap<HandlerName, Limits>,
     pub(crate) chunks: BTreeMap<HandlerName, ChunkRule>,
     /// The name of the actor type that handles each message.
-    pub(crate) types: BTreeMap<HandlerName, Arc<str>>,
+    pub(crate) types: IndexMap<HandlerName, Arc<str>>,
     pub(crate) codecs: Arc<Codecs>,
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Registrations {
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,
     /// The batch handlers and the messages of actors.
-    groups: BTreeMap<String, HandlerGroup>,
+    groups: IndexMap<String, HandlerGroup>,
     /// The job types that the builder was given, each with its `Job::NAME`.
     job_types: Vec<(&'static str, DataType)>,
 }
@@ -135,7 +136,7 @@ impl Registrations {
     }
 
     pub(crate) fn add_grouped(&mut self, job: HandlerRegistration, group: HandlerGroup) {
-        self.groups.insert(job.name.clone(), group);
+        self.groups.insert_sorted(job.name.clone(), group);
         self.here.push(job);
     }
 
@@ -167,9 +168,9 @@ impl Registrations {
     ) -> Result<RegisteredHandlers, StartError> {
         let with_failure_handlers = self.with_failure_handlers()?;
         let mut handlers = Handlers::new();
-        let mut defaults = BTreeMap::new();
+        let mut defaults = IndexMap::new();
         let mut limits = BTreeMap::new();
-        let (mut chunks, mut types, mut codecs) = (BTreeMap::new(), BTreeMap::new(), Codecs::new());
+        let (mut chunks, mut types, mut codecs) = (BTreeMap::new(), IndexMap::new(), Codecs::new());
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
@@ -256,7 +257,7 @@ impl Registrations {
 fn check_group(
     job: &HandlerRegistration,
     group: &HandlerGroup,
-    all: &BTreeMap<String, HandlerGroup>,
+    all: &IndexMap<String, HandlerGroup>,
 ) -> Result<(), StartError> {
     let namesake = |name: &str, of: &DataType| {
         all.values().find_map(|it| match it {

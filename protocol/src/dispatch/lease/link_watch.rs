@@ -11,7 +11,7 @@
 //! missed two renewals no longer counts as live. Only the speed of jobs depends on these decisions,
 //! so a wrong decision is harmless.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ pub(super) struct LinkWatch {
     leases: IndexMap<Owner, PeerLease>,
     /// Whether gossip shows each member as present. The entry of an absent member is kept while
     /// that member has a lease.
-    members: BTreeMap<NodeId, bool>,
+    members: IndexMap<NodeId, bool>,
     silent: BTreeSet<Owner>,
     /// The nodes that have sent a link report through the store. Each is kept while it has a lease.
     reporters: BTreeSet<NodeId>,
@@ -100,7 +100,7 @@ impl LinkWatch {
             me,
             config,
             leases: IndexMap::new(),
-            members: BTreeMap::new(),
+            members: IndexMap::new(),
             silent: BTreeSet::new(),
             reporters: BTreeSet::new(),
             streams: IndexMap::new(),

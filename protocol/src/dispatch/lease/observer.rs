@@ -13,13 +13,16 @@
 //! known to have exited. Gossip must also show that member as suspected or dead, because cloned
 //! virtual machines can share the identifiers that name a process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
+
+use indexmap::IndexMap;
 
 use super::LeaseConfig;
 use crate::bounds::LEASES_MAX;
 use crate::id::{NodeId, Owner};
 use crate::member::MemberState;
+use crate::sort::IntoSorted;
 use crate::time::{Instant, micros};
 
 /// The number of members that scan the leases every period. With two, one can fail without delaying
@@ -80,9 +83,11 @@ pub struct Observer {
     config: LeaseConfig,
     me: Owner,
     rng: fastrand::Rng,
-    seen: BTreeMap<Owner, ObservedLease>,
+    /// Sorted by key.
+    seen: IndexMap<Owner, ObservedLease>,
     /// The present members, each with whether it is alive and not just suspected.
-    present: BTreeMap<NodeId, bool>,
+    /// Sorted by key.
+    present: IndexMap<NodeId, bool>,
     /// The members that gossip has declared dead and that may still have a lease.
     dead: BTreeSet<NodeId>,
     /// The dead members whose unstarted claims are to be released once their lease is listed.
@@ -120,8 +125,8 @@ impl Observer {
             config,
             me,
             rng: fastrand::Rng::with_seed(seed),
-            seen: BTreeMap::new(),
-            present: BTreeMap::new(),
+            seen: IndexMap::new(),
+            present: IndexMap::new(),
             dead: BTreeSet::new(),
             unreleased: BTreeSet::new(),
             busy_until: Instant::ZERO,
@@ -142,7 +147,7 @@ impl Observer {
         now: Instant,
         leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
     ) {
-        let mut listed: BTreeMap<Owner, ObservedLease> = BTreeMap::new();
+        let mut listed = IndexMap::new();
         for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;
@@ -158,10 +163,9 @@ impl Observer {
                 _ => ObservedLease { renewals, since: now, unchanged, reap_floor: Instant::ZERO },
             };
             listed.insert(owner, seen);
-            if listed.len() > LEASES_MAX {
-                listed.pop_last();
-            }
         }
+        let mut listed = listed.into_sorted();
+        listed.truncate(LEASES_MAX);
         let again = self.config.period();
         for (owner, seen) in &mut listed {
             if now >= seen.since + seen.unchanged && now >= seen.reap_floor {
@@ -215,7 +219,7 @@ impl Observer {
     pub fn handle_reaped(&mut self, now: Instant, owner: &Owner, outcome: ReapOutcome) {
         match outcome {
             ReapOutcome::Reaped | ReapOutcome::Moved => {
-                self.seen.remove(owner);
+                self.seen.shift_remove(owner);
             }
             ReapOutcome::Failed => {
                 if let Some(seen) = self.seen.get_mut(owner) {
@@ -233,9 +237,9 @@ impl Observer {
             return;
         }
         if matches!(state, MemberState::Alive | MemberState::Suspect) {
-            self.present.insert(node.clone(), state == MemberState::Alive);
+            self.present.insert_sorted(node.clone(), state == MemberState::Alive);
         } else {
-            self.present.remove(node);
+            self.present.shift_remove(node);
         }
         if state != MemberState::Dead {
             self.dead.remove(node);
@@ -265,7 +269,7 @@ impl Observer {
     /// Records this node's new generation. The old generation's lease is then monitored like any
     /// other.
     pub fn handle_registered(&mut self, me: Owner) {
-        self.seen.remove(&me);
+        self.seen.shift_remove(&me);
         self.me = me;
     }
 
@@ -308,7 +312,11 @@ impl Observer {
     }
 
     fn is_watcher(&self) -> bool {
-        let ahead = self.present.range(..&self.me.node).filter(|(_, is_alive)| **is_alive);
+        let ahead = self
+            .present
+            .iter()
+            .take_while(|(node, _)| **node < self.me.node)
+            .filter(|(_, is_alive)| **is_alive);
         ahead.take(LEASE_WATCHERS).count() < LEASE_WATCHERS
     }
 

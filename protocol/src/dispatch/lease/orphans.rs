@@ -12,14 +12,16 @@
 //! An interrupted attempt counts towards the job's attempt limit, because the node cannot be sure
 //! that the handler never began.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
+
+use indexmap::{IndexMap, IndexSet};
 
 use super::LeaseConfig;
 use crate::dispatch::audit::Audit;
 use crate::dispatch::bounds::ORPHANS_MAX;
 use crate::job::{Claim, Disposition};
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::store::RunningClaim;
 use crate::time::Instant;
 
@@ -46,7 +48,7 @@ pub enum OrphansEffect {
     Disown(Vec<Claim>),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum ClaimMismatch {
     Forgotten(Claim),
     Stranded(RunningClaim),
@@ -64,7 +66,7 @@ enum ClaimMismatch {
 pub struct Orphans {
     config: LeaseConfig,
     /// The differences of the last audit, each with the time when it was first seen.
-    differences: BTreeMap<ClaimMismatch, Instant>,
+    differences: IndexMap<ClaimMismatch, Instant>,
     next_list: Instant,
     listed_at: Instant,
     /// Whether the last audit has completed, and found no job in the store's list or on the node.
@@ -79,7 +81,7 @@ impl Orphans {
     pub fn new(config: LeaseConfig, now: Instant) -> Self {
         Self {
             config,
-            differences: BTreeMap::new(),
+            differences: IndexMap::new(),
             next_list: now + config.term(),
             listed_at: now,
             was_empty: true,
@@ -98,11 +100,12 @@ impl Orphans {
         let Audit { sent_at, listed, forgotten, stranded, disowned, starting_since, .. } = audit;
         let found = forgotten.into_iter().map(ClaimMismatch::Forgotten);
         let found = found.chain(stranded.into_iter().map(ClaimMismatch::Stranded));
-        let found: BTreeSet<_> =
-            found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect_ordered();
+        let found: IndexSet<_> =
+            found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect();
         self.was_empty = sent_at == self.listed_at && listed.is_empty() && found.is_empty();
         let first_seen = |it| (it, self.differences.get(&it).copied().unwrap_or(now));
-        self.differences = found.into_iter().take(ORPHANS_MAX).map(first_seen).collect_ordered();
+        self.differences =
+            found.into_sorted().into_iter().take(ORPHANS_MAX).map(first_seen).collect();
 
         let grace = self.config.term() / 2;
         if !self.differences.is_empty() {

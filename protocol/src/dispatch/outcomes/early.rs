@@ -5,7 +5,6 @@
 //! until it reaches the regular poll interval. All lookup times are multiples of 25 ms (*ticks*),
 //! so that jobs share their lookups regardless of their arrival times.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::dispatch::bounds::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
@@ -19,7 +18,8 @@ const UNLIKELY_TICKS: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct EarlyLookups {
     /// The jobs to look up at each time, each with the delay before that lookup.
-    due: BTreeMap<Instant, Vec<(JobId, Duration)>>,
+    /// Sorted by time, with at most one entry per tick.
+    due: Vec<(Instant, Vec<(JobId, Duration)>)>,
 }
 
 impl EarlyLookups {
@@ -31,15 +31,14 @@ impl EarlyLookups {
     /// to find an outcome.
     pub(super) fn add_once(&mut self, now: Instant, job: JobId, is_unlikely: bool) {
         let tick = EARLY_LOOKUP_TICK * if is_unlikely { UNLIKELY_TICKS } else { 1 };
-        self.due.entry(last_tick(now + tick, tick)).or_default().push((job, OUTCOME_POLL));
+        self.due_at(last_tick(now + tick, tick)).push((job, OUTCOME_POLL));
     }
 
     /// Returns the jobs to look up now, and schedules their next lookups.
     pub(super) fn take(&mut self, now: Instant, is_awaited: impl Fn(&JobId) -> bool) -> Vec<JobId> {
         let mut jobs = Vec::new();
-        while self.due.first_key_value().is_some_and(|(at, _)| *at <= now)
-            && let Some((_, due)) = self.due.pop_first()
-        {
+        while self.next_deadline().is_some_and(|at| at <= now) {
+            let (_, due) = self.due.remove(0);
             for (job, delay) in due.into_iter().filter(|(job, _)| is_awaited(job)) {
                 jobs.push(job);
                 if delay * 2 < OUTCOME_POLL {
@@ -51,11 +50,19 @@ impl EarlyLookups {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.due.keys().next().copied()
+        self.due.first().map(|(at, _)| *at)
     }
 
     fn schedule(&mut self, now: Instant, job: JobId, delay: Duration) {
-        self.due.entry(last_tick(now + delay, EARLY_LOOKUP_TICK)).or_default().push((job, delay));
+        self.due_at(last_tick(now + delay, EARLY_LOOKUP_TICK)).push((job, delay));
+    }
+
+    fn due_at(&mut self, at: Instant) -> &mut Vec<(JobId, Duration)> {
+        let nth = self.due.partition_point(|(it, _)| *it < at);
+        if self.due.get(nth).is_none_or(|(it, _)| *it != at) {
+            self.due.insert(nth, (at, Vec::new()));
+        }
+        &mut self.due[nth].1
     }
 }
 

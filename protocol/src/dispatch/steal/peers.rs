@@ -1,7 +1,6 @@
 //! The thief's view of the other members: which are alive, how much work they could give, and their
 //! round-trip times.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -53,7 +52,8 @@ struct Avoided {
 #[derive(Clone, Debug)]
 pub(super) struct KnownPeers {
     me: NodeId,
-    known: BTreeMap<NodeId, StealPeer>,
+    /// Sorted by key.
+    known: IndexMap<NodeId, StealPeer>,
     avoided: IndexMap<NodeId, Avoided>,
     /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
@@ -68,7 +68,7 @@ impl KnownPeers {
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             me,
-            known: BTreeMap::new(),
+            known: IndexMap::new(),
             avoided: IndexMap::new(),
             answers: RoundTrips::default(),
             lifelines: Vec::new(),
@@ -133,12 +133,12 @@ impl KnownPeers {
                 registered: false,
                 is_retried: false,
             };
-            self.known.insert(member.id.clone(), peer);
+            self.known.insert_sorted(member.id.clone(), peer);
         }
     }
 
     fn remove(&mut self, id: &NodeId) {
-        self.known.remove(id);
+        self.known.shift_remove(id);
         self.answers.forget(id);
         self.avoided.swap_remove(id);
     }

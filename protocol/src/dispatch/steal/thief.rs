@@ -32,7 +32,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -356,7 +356,7 @@ impl Thief {
         let has_load = offer
             .load
             .is_some_and(|load| load.node == *victim && self.peers.observe(self.now, &load));
-        let mut jobs = BTreeMap::new();
+        let mut jobs = IndexMap::new();
         for job in offer.jobs {
             if jobs.len() < ask.max {
                 jobs.entry(job.claim().job).or_insert(job);

@@ -1,7 +1,7 @@
 //! Takes a steal from offer to settlement: transfers the claims in the store, and reads them back
 //! if the store's response is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -10,6 +10,7 @@ use super::effect::Effect;
 use crate::bounds::RESPONSE_TIMEOUT;
 use crate::id::{JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
+use crate::sort::IntoSorted;
 use crate::store::Transferred;
 use crate::time::Instant;
 use crate::wire::stream::OfferedJob;
@@ -41,7 +42,7 @@ pub(super) type OfferKey = (Owner, u64);
 
 #[derive(Clone, Debug)]
 struct PendingTransfer {
-    jobs: BTreeMap<JobId, OfferedJob>,
+    jobs: IndexMap<JobId, OfferedJob>,
     sent: Instant,
     /// When the store's answer is overdue.
     deadline: Instant,
@@ -96,8 +97,9 @@ impl Transfers {
         &mut self,
         now: Instant,
         key: OfferKey,
-        jobs: BTreeMap<JobId, OfferedJob>,
+        jobs: IndexMap<JobId, OfferedJob>,
     ) -> Effect {
+        let jobs = jobs.into_sorted();
         let named = |offered: &&OfferedJob| !matches!(offered, OfferedJob::Whole(_));
         let effect = Effect::Transfer {
             victim: key.0.clone(),
@@ -188,7 +190,7 @@ impl Transfers {
         let mut concluded =
             Concluded { offered: offered.len(), taken: Vec::new(), jobs: Vec::new(), sent };
         for Transferred { claim, job } in moved {
-            let Some(known) = offered.remove(&claim.job) else { continue };
+            let Some(known) = offered.swap_remove(&claim.job) else { continue };
             concluded.taken.push(claim.job);
             let whole = match known {
                 OfferedJob::Whole(job) => Some(job),

@@ -1,13 +1,13 @@
 //! Finds the actor types in a store. Once many actors of a type are found, its remaining keys are
 //! skipped.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use serde::Serialize;
 
 use super::bounds::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
 use super::query::{ActorQuery, split};
 use crate::id::Tenant;
+use crate::sort::IntoSorted;
 use crate::store::inspect::actors::{KeyPosition, ListKeys, after};
 
 /// The body of `GET /api/v1/actor-types`, whose fields the OpenAPI file describes.
@@ -30,7 +30,7 @@ pub struct TypeSearch {
     query: ActorQuery,
     /// Where the search continues, unless it has ended.
     from: Option<KeyPosition>,
-    types: BTreeMap<String, ActorType>,
+    types: IndexMap<String, ActorType>,
     units: usize,
 }
 
@@ -38,7 +38,7 @@ impl TypeSearch {
     /// Begins a search in one tenant, or in all.
     pub fn new(tenant: Option<Tenant>) -> Self {
         let query = ActorQuery { tenant, ..ActorQuery::new() };
-        Self { from: query.seek(KeyPosition::default()), query, types: BTreeMap::new(), units: 0 }
+        Self { from: query.seek(KeyPosition::default()), query, types: IndexMap::new(), units: 0 }
     }
 
     /// Returns the next request, unless the search is complete or has used up the work budget of
@@ -76,8 +76,11 @@ impl TypeSearch {
     /// Returns the types that were found, sorted by name.
     pub fn finish(self) -> ActorTypes {
         let cut_short = self.from.is_some();
-        let types =
-            self.types.into_values().map(|it| ActorType { exact: it.exact && !cut_short, ..it });
+        let types = self
+            .types
+            .into_sorted()
+            .into_values()
+            .map(|it| ActorType { exact: it.exact && !cut_short, ..it });
         ActorTypes { types: types.collect(), cut_short }
     }
 }
@@ -91,7 +94,7 @@ mod tests {
     /// Runs a search over generated keys, given as (tenant, prefix, count). Returns the result and
     /// the number of requests.
     fn search(tenant: Option<&str>, ranges: &[(&str, &str, usize)]) -> (Value, usize) {
-        let mut keys = BTreeMap::<KeyPosition, bool>::new();
+        let mut keys = IndexMap::<KeyPosition, bool>::new();
         for &(tenant, prefix, count) in ranges {
             keys.extend(
                 (0..count)

@@ -4,7 +4,7 @@
 //! most once. The location of a singleton is cached until it proves wrong, and all waiting calls share
 //! one read of the store.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -14,6 +14,7 @@ use super::wire::{Reply, Request};
 use crate::id::NodeId;
 use crate::job::encoding::phrases::{ITS_REPLY_IS_INVALID, SINGLETON_MESSAGE_INVALID};
 use crate::machine::Machine;
+use crate::sort::OrderBy;
 use crate::store::StoreError;
 use crate::time::Instant;
 
@@ -173,7 +174,7 @@ struct LocationSearch {
 #[derive(Debug)]
 pub struct SingletonCalls<C> {
     next: u64,
-    calls: BTreeMap<u64, SingletonCall<C>>,
+    calls: IndexMap<u64, SingletonCall<C>>,
     deadlines: BTreeSet<(Instant, u64)>,
     nodes: IndexMap<String, NodeId>,
     searches: IndexMap<String, LocationSearch>,
@@ -212,14 +213,17 @@ impl<C> SingletonCalls<C> {
     }
 
     fn answer(&mut self, id: u64, result: Result<String, SingletonError>) {
-        if let Some(call) = self.calls.remove(&id) {
+        if let Some(call) = self.calls.swap_remove(&id) {
             self.deadlines.remove(&(call.deadline, id));
             self.effects.push_back(Effect::Answer(call.caller, result));
         }
     }
 
     fn ids(&self, matches: impl Fn(&SingletonCall<C>) -> bool) -> Vec<u64> {
-        self.calls.iter().filter(|(_, call)| matches(call)).map(|(id, _)| *id).collect()
+        let mut ids: Vec<u64> =
+            self.calls.iter().filter(|(_, call)| matches(call)).map(|(id, _)| *id).collect();
+        ids.order_by(Ord::cmp);
+        ids
     }
 
     fn located(&mut self, now: Instant, name: String, location: Location) {

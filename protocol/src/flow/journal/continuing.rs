@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::{FlowStop, Journal};
 use crate::job::Claim;
 use crate::job::encoding::MailKind;
+use crate::sort::IntoSorted;
 use crate::store::flows::runs::Continue;
 use crate::store::flows::steps::STEPS_MAX;
 
@@ -32,6 +33,7 @@ impl Journal {
 
     /// Returns the request that begins the next run. Send it after all of this run's writes.
     pub fn continuation(&self, claim: Claim, arguments: Arc<str>) -> Continue {
-        Continue { claim, run: self.run, arguments, unseen: self.unseen.iter().cloned().collect() }
+        let unseen = self.unseen.clone().into_sorted().into_iter().collect();
+        Continue { claim, run: self.run, arguments, unseen }
     }
 }

@@ -7,6 +7,7 @@ use super::{Blame, DEADLINE_STEP, Fault, FlowStop, Journal};
 use crate::flow::notes::Note;
 use crate::job::encoding::StepBackoff;
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, RetryPolicy};
+use crate::sort::OrderBy;
 
 impl Journal {
     /// Shortens the delay after an attempt, so that the flow runs again no later than its deadline.
@@ -66,8 +67,8 @@ impl Journal {
 
     /// Marks a stored step for deletion, which happens when the next batch of notes is stored.
     pub fn reopen(&mut self, step: Arc<str>, malformed: Option<Arc<str>>) {
-        self.steps.remove(&step);
-        self.history.ranks.remove(&step);
+        self.steps.swap_remove(&step);
+        self.history.ranks.swap_remove(&step);
         self.unsent.push(Note::Reopened { step, malformed });
     }
 
@@ -96,6 +97,9 @@ impl Journal {
 
     /// Iterates over the undoable steps whose work began, but whose compensation is not stored.
     pub fn unfinished(&self) -> impl Iterator<Item = &str> {
-        self.history.unfinished.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| &**name)
+        let begun = self.history.unfinished.iter().filter(|(_, it)| !it.is_empty());
+        let mut names: Vec<&str> = begun.map(|(name, _)| &**name).collect();
+        names.order_by(Ord::cmp);
+        names.into_iter()
     }
 }

@@ -1,5 +1,7 @@
 //! Replays a flow after every step, so that a test finds code which a replay would change.
 
+use std::sync::Arc;
+
 use super::{Fault, FlowStop, Journal};
 use crate::flow::error::StepError;
 
@@ -26,12 +28,9 @@ impl Journal {
         if !self.replays_every_step {
             return;
         }
-        let skipped = self
-            .steps
-            .keys()
-            .chain(self.history.failures.keys())
-            .find(|it| !self.asked.contains(*it))
-            .cloned();
+        let is_skipped = |it: &&Arc<str>| !self.asked.contains(*it);
+        let skipped = self.steps.keys().filter(is_skipped).min();
+        let skipped = skipped.or_else(|| self.history.failures.keys().find(is_skipped)).cloned();
         if let Some(name) = skipped.filter(|_| self.stop <= Some(FlowStop::Replay)) {
             self.stop(FlowStop::Fault(
                 Fault::Mistake,

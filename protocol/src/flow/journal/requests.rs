@@ -26,7 +26,7 @@ impl Journal {
     }
 
     /// Iterates over the steps with a stored result, failure or backoff that the handler has not
-    /// requested yet.
+    /// requested yet, in no particular order.
     pub(super) fn unrequested(&self) -> impl Iterator<Item = &Arc<str>> {
         let backoffs = self.history.backoffs.iter().filter(|(_, it)| it.is_current).map(|it| it.0);
         let stored = self.steps.keys().chain(self.history.failures.keys()).chain(backoffs);
@@ -61,7 +61,7 @@ impl Journal {
     /// the wait has received a signal, the signal returns to the mailbox before another step
     /// begins.
     pub fn withdraw(&mut self, name: &Arc<str>) {
-        if self.steps.remove(name).is_some() {
+        if self.steps.swap_remove(name).is_some() {
             self.push_lasting(Note::Withdrawn(name.clone()));
             self.branches.times.forget();
         }
@@ -88,7 +88,10 @@ impl Journal {
                 format!("{} children instead of {}", asked.children, started.children)
             }
             Some((old, new)) if old.set == new.set => "the same children in another order".into(),
-            Some(_) if let Some((other, _)) = self.steps.iter().find(has_started_them) => {
+            Some(_)
+                if let Some((other, _)) =
+                    self.steps.iter().filter(has_started_them).min_by_key(|it| it.0) =>
+            {
                 format!("the children that `{other}` has started")
             }
             Some(_) if self.replays_every_step => "children with other arguments".into(),

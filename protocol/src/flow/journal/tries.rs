@@ -63,7 +63,7 @@ impl Journal {
         mut failure: StepFailure,
         unix_ms: u64,
     ) -> AfterTry {
-        self.history.interrupted.remove(name);
+        self.history.interrupted.swap_remove(name);
         let (error, after) =
             (std::mem::take(&mut failure.message), failure.delay_ms.map(Duration::from_millis));
         let end = match failure.kind {

@@ -1,7 +1,5 @@
 //! The bars of a flow's children and compensations.
 
-use std::collections::BTreeMap;
-
 use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
@@ -9,7 +7,7 @@ use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
 use crate::job::encoding::MailKind;
-use crate::sort::OrderBy;
+use crate::sort::{IntoSorted, OrderBy};
 use crate::store::flows::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::trace::ChildEntry;
 use crate::store::{FoundJob, StepRecord};
@@ -23,7 +21,7 @@ const TRACED_CHILDREN_MAX: usize = 20;
 #[derive(Debug)]
 pub struct FamilyBars<'a> {
     parent: &'a HandlerName,
-    entries: BTreeMap<&'a MailSource, Vec<&'a ChildEntry>>,
+    entries: IndexMap<&'a MailSource, Vec<&'a ChildEntry>>,
     outcomes: IndexMap<MailSource, Vec<&'a RawValue>>,
 }
 
@@ -43,12 +41,12 @@ impl<'a> FamilyBars<'a> {
         mailbox: &'a [ChildEntry],
         steps: &'a [StepRecord],
     ) -> Self {
-        let mut entries = BTreeMap::<&MailSource, Vec<&ChildEntry>>::new();
+        let mut entries = IndexMap::<&MailSource, Vec<&ChildEntry>>::new();
         for entry in mailbox {
             entries.entry(&entry.source).or_default().push(entry);
         }
         let outcomes = steps.iter().filter_map(arrival).map(|it| (it.source, it.values)).collect();
-        Self { parent, entries, outcomes }
+        Self { parent, entries: entries.into_sorted(), outcomes }
     }
 
     pub(super) fn of(&self, source: &MailSource) -> &[&'a ChildEntry] {

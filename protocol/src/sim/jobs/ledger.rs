@@ -134,7 +134,7 @@ impl Ledger {
                     (Due::After { ms }, TimerOrigin::Timer.node(), message_of_timer(first));
                 send(JobSpec { due, origin, ..child("timer", LedgerOp::Tick(name, first), None) });
                 let repeating = TimerEntry::repeating(message, ms);
-                context.timers.0.insert(
+                context.timers.0.insert_sorted(
                     name.to_string(),
                     if ticks > 1 { repeating } else { TimerEntry::Once(message) },
                 );
@@ -146,7 +146,7 @@ impl Ledger {
             },
         }
         for (name, _) in it.armed.extract_if(.., |_, (_, left)| *left == 0) {
-            context.timers.0.remove(&name.to_string());
+            context.timers.0.shift_remove(&name.to_string());
         }
         serde_json::to_string(&receipt).expect("two numbers").into()
     }

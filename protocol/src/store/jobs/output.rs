@@ -58,7 +58,7 @@ impl Request for AppendOutput {
 }
 
 /// Reads one page of a job's output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadOutput {
     /// The job.
     pub job: JobId,
@@ -72,7 +72,7 @@ impl Request for ReadOutput {
 }
 
 /// A selection of chunks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ChunkSelection {
     /// The chunks with entries from this offset on.
     All(u64),

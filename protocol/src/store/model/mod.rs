@@ -22,7 +22,7 @@ use self::tables::compensation::Unwindings;
 use self::tables::edges::DependencyGraph;
 use self::tables::jobs::{SerialKey, TableRow, UniqueKey};
 use self::tables::limits::LimitState;
-use self::tables::sets::{remove_from, remove_from_hashed};
+use self::tables::sets::{remove_from, remove_from_hashed, remove_from_sorted};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
 use super::inspect::census::Counts;
@@ -35,6 +35,7 @@ use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Que
 use crate::job::defaults::HandlerDefaults;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobSpec, JobState};
+use crate::sort::SortedEntry;
 
 /// The maximum number of finished jobs that the in-memory store keeps. The oldest are dropped
 /// first.
@@ -56,7 +57,8 @@ pub struct JobTable {
     id: StoreId,
     /// The name of the mesh that the store belongs to.
     mesh: Option<String>,
-    nodes: BTreeMap<NodeId, LeaseRow>,
+    /// Sorted by key.
+    nodes: IndexMap<NodeId, LeaseRow>,
     /// Boxed, because rows are large and every change takes one out and puts it back.
     rows: HashMap<u64, Box<TableRow>>,
     seqs: HashMap<JobId, u64>,
@@ -75,13 +77,15 @@ pub struct JobTable {
     /// The strikes of each node's expired lease.
     strikes: IndexMap<NodeId, Strikes>,
     /// The last renewal time, drain request and report of each node whose lease has not ended.
-    notes: BTreeMap<NodeId, tables::nodes::NodeNotes>,
+    /// Sorted by key.
+    notes: IndexMap<NodeId, tables::nodes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
-    departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
+    departed: IndexMap<NodeId, (u64, LeaseEnd)>,
     schedules: tables::schedules::ScheduleTable,
     states: BTreeMap<super::actors::state::StateKey, super::actors::state::State>,
     /// Each parcel with the time at which it was stored, by sender and number.
-    parcels: BTreeMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
+    /// Sorted by key.
+    parcels: IndexMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
     /// When each subscriber of topics has last renewed its entry.
     subscribers: BTreeMap<NodeId, u64>,
     /// The number of starts so far.
@@ -101,7 +105,8 @@ pub struct JobTable {
     /// The scheduled and failed jobs, by lane and due time.
     later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
     /// The claimed and running jobs, by owner.
-    held: BTreeMap<NodeId, BTreeSet<u64>>,
+    /// Sorted by key.
+    held: IndexMap<NodeId, BTreeSet<u64>>,
     /// The finished jobs that no dependant needs, by completion time.
     finished: BTreeSet<(u64, u64)>,
     /// The dead jobs by completion time, including those that a dependant still needs.
@@ -117,7 +122,8 @@ pub struct JobTable {
     /// The unfinished timers of each actor.
     timers: IndexMap<SerialKey, BTreeSet<u64>>,
     /// The jobs that wait for other jobs or are parked, by lane.
-    behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
+    /// Sorted by key.
+    behind: IndexMap<HandlerQueue, BTreeSet<u64>>,
     /// The dependency edges between jobs.
     edges: DependencyGraph,
     /// The mesh-wide limits, and the jobs that they have parked.
@@ -304,10 +310,10 @@ impl JobTable {
         match row.state {
             _ if row.is_parked => {
                 self.gates.remove_parked(seq, &row);
-                remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
+                remove_from_sorted(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
             }
             JobState::Scheduled if row.waits_for_others() => {
-                remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
+                remove_from_sorted(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
             }
             JobState::Queued => {
                 self.suspects.remove(&seq);
@@ -322,7 +328,7 @@ impl JobTable {
             }
             JobState::Claimed | JobState::Running => {
                 if let Some(owner) = &row.owner {
-                    remove_from(&mut self.held, owner, &seq);
+                    remove_from_sorted(&mut self.held, owner, &seq);
                 }
             }
             _ => {
@@ -353,10 +359,10 @@ impl JobTable {
         match row.state {
             _ if row.is_parked => {
                 self.gates.add_parked(seq, &row);
-                self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
+                self.behind.entry(HandlerQueue::of(&row.spec)).or_default_sorted().insert(seq);
             }
             JobState::Scheduled if row.waits_for_others() => {
-                self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
+                self.behind.entry(HandlerQueue::of(&row.spec)).or_default_sorted().insert(seq);
             }
             JobState::Queued => {
                 self.suspects.extend(row.is_suspect.then_some(seq));
@@ -373,7 +379,7 @@ impl JobTable {
             }
             JobState::Claimed | JobState::Running => {
                 if let Some(owner) = &row.owner {
-                    self.held.entry(owner.clone()).or_default().insert(seq);
+                    self.held.entry(owner.clone()).or_default_sorted().insert(seq);
                 }
             }
             _ if self.is_awaited(seq) => {}

@@ -254,7 +254,7 @@ impl Holdings {
 }
 
 /// The claim on a job that the store shows as running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunningClaim {
     /// The claim.
     pub claim: Claim,

@@ -1,10 +1,11 @@
 //! Builds the call of `meshwork.exchange` for a batch of requests.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
 use meshwork_protocol::store::FinishedAttempt;
@@ -64,7 +65,7 @@ struct CompletionColumns<'a> {
     aheads_ms: Vec<Option<i64>>,
     runs_ms: Vec<Option<i64>>,
     /// The attempts' logs, by position.
-    logs: BTreeMap<usize, &'a str>,
+    logs: IndexMap<usize, &'a str>,
     are_interrupted: Vec<bool>,
     texts: Vec<Cow<'a, str>>,
 }

@@ -1,14 +1,14 @@
 //! The JSON parameters of `meshwork.exchange`. Absent values and `false` flags are omitted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::Not;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use serde::Serialize;
@@ -338,8 +338,8 @@ pub(super) struct RareParameters<'a> {
     pub(super) reassigned: Vec<Reassigned<'a>>,
     /// The logs of failed attempts, keyed by the attempt's position among the exchange's
     /// completions.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) logs: BTreeMap<usize, &'a str>,
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    pub(super) logs: IndexMap<usize, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) demands: Vec<PermitDemand<'a>>,
 }
@@ -351,8 +351,8 @@ pub(super) struct ClaimRow<'a> {
     start: usize,
     /// The weight of the tenants that are not in `weights`.
     weight: u32,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    weights: BTreeMap<&'a str, u32>,
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    weights: IndexMap<&'a str, u32>,
     /// The handlers whose jobs are skipped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     handlers: Vec<&'a str>,
@@ -406,7 +406,7 @@ impl<'a> ClaimRow<'a> {
             max: (*max).min(CLAIM_MAX),
             start: (*start).min(CLAIM_MAX),
             weight,
-            weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect_ordered(),
+            weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
             queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),

@@ -8,15 +8,16 @@ pub mod policy;
 pub mod requests;
 pub mod sweeps;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
+
+use indexmap::IndexSet;
 
 use self::periods::{DAY, Retention};
 use self::requests::{ListEnded, Prune, PruneListed};
 use self::sweeps::{PruneCandidate, RetentionRule, message_age, rule_for};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sort::{CollectOrdered, OrderBy};
+use crate::sort::{IntoSorted, OrderBy};
 use crate::store::bounds::PRUNE_MAX;
 use crate::time::Instant;
 
@@ -90,13 +91,14 @@ impl Pruner {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
-            let mut ages: BTreeSet<_> = ages.chain([default]).collect_ordered();
+            let mut ages: IndexSet<_> = ages.chain([default]).collect();
             // Messages to actors have a minimum retention period, and a sweep visits each job only
             // once. Messages that are too young for one sweep therefore need another sweep at a
             // greater age.
             if ages.len() > 1 {
                 ages.extend(ages.clone().iter().map(|age| age.map(|it| message_age(state, it))));
             }
+            let ages = ages.into_sorted();
             states.extend(ages.iter().flatten().map(|&age| {
                 let is_over = |period: &Option<Duration>| period.is_some_and(|it| it <= age);
                 let sweep = RetentionSweep {

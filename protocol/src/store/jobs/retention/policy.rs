@@ -11,13 +11,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use indexmap::{IndexMap, IndexSet};
 use serde::{Deserialize, Serialize};
 
 use super::periods::Retention;
 use super::sweeps::{PruneCandidate, RetentionRule, check_rule, final_state, rule_for};
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;
-use crate::sort::CollectOrdered;
+use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::limits::rules::excerpt;
@@ -88,7 +89,8 @@ impl Periods {
 /// The stored record of the retention rules and the nodes' declarations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    rules: BTreeMap<String, StoredRule>,
+    #[serde(deserialize_with = "crate::sort::deserialize_sorted")]
+    rules: IndexMap<String, StoredRule>,
     declarations: Vec<RetentionDeclaration>,
 }
 
@@ -189,7 +191,7 @@ impl Policy {
     /// discarded.
     pub fn set(&mut self, selector: &str, age: Option<Duration>) -> Result<bool, RetentionError> {
         let rule = StoredRule { age, is_default: false };
-        let old = self.rules.insert(checked(selector, age)?, rule);
+        let (_, old) = self.rules.insert_sorted(checked(selector, age)?, rule);
         self.check_size().map(|()| old != Some(rule))
     }
 
@@ -211,7 +213,7 @@ impl Policy {
             }
             Some(_) => self.follow_declarations(&selector),
             None => {
-                self.rules.remove(&selector);
+                self.rules.shift_remove(&selector);
             }
         }
         Ok(true)
@@ -238,14 +240,14 @@ impl Policy {
             rules.entry(state.name().into()).or_insert(StoredRule { age, is_default: true });
         }
         let status = |(selector, StoredRule { age, is_default }): (String, StoredRule)| {
-            let ages: BTreeSet<_> = self.declared(&selector).map(|(_, age)| age).collect_ordered();
+            let ages: IndexSet<_> = self.declared(&selector).map(|(_, age)| age).collect();
             let nodes = self.declared(&selector).filter(|_| ages.len() > 1);
             let disagreement = nodes
                 .map(|(node, age)| (node.clone(), ms(age)))
                 .collect_ordered::<BTreeMap<_, _>>();
             RetentionStatus { selector, age_ms: ms(age), is_default, disagreement }
         };
-        rules.into_iter().map(status).collect()
+        rules.into_sorted().into_iter().map(status).collect()
     }
 
     /// Removes the rules from settings that no live node has, if they are shorter than the period
@@ -262,7 +264,7 @@ impl Policy {
         for (state, built_in) in Retention::default().by_state() {
             let name = state.name();
             if self.rules.get(name).is_some_and(|rule| has_lapsed(name, rule, built_in)) {
-                self.rules.remove(name);
+                self.rules.shift_remove(name);
             }
             let general = self.rules.get(name).map_or(built_in, |rule| rule.age);
             self.rules.retain(|selector, rule| {
@@ -281,8 +283,9 @@ impl Policy {
     fn follow_declarations(&mut self, selector: &str) {
         let longest =
             self.declared(selector).map(|(_, age)| age).max_by_key(|it| (it.is_none(), *it));
-        self.rules
-            .extend(longest.map(|age| (selector.into(), StoredRule { age, is_default: true })));
+        if let Some(age) = longest {
+            self.rules.insert_sorted(selector.into(), StoredRule { age, is_default: true });
+        }
     }
 
     fn check_size(&self) -> Result<(), RetentionError> {

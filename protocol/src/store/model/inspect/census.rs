@@ -1,12 +1,14 @@
 //! Implements the requests of a [census](crate::store::inspect::census) for the in-memory table.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+use indexmap::{IndexMap, IndexSet};
+
 use crate::id::QueueName;
 use crate::job::encoding::Halted;
-use crate::sort::CollectOrdered;
+use crate::sort::IntoSorted;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::inspect::census::*;
@@ -135,8 +137,8 @@ impl Apply<WriteCensus> for JobTable {
 impl Apply<ReadBasis> for JobTable {
     fn apply(&mut self, now: StoreTime, ReadBasis: &ReadBasis) -> StoreResult<CensusBasis> {
         let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
-        let sets: BTreeSet<_> =
-            live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect_ordered();
+        let sets: IndexSet<_> =
+            live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect();
         let rules = self.gates.rules.statuses().into_iter().rev().take(RULES_MAX);
         let rule = |LimitStatus { target, limit, is_default, .. }| SetLimit {
             target,
@@ -146,7 +148,7 @@ impl Apply<ReadBasis> for JobTable {
         Ok(CensusBasis {
             now_ms: now.unix_ms,
             seqs: (!self.rows.is_empty()).then(|| 0..=self.next_seq - 1),
-            sets: sets.into_iter().collect(),
+            sets: sets.into_sorted().into_iter().collect(),
             rules: rules.map(rule).collect(),
             size_bytes: None,
             oldest_snapshot_ms: None,
@@ -165,7 +167,8 @@ impl Apply<ListLanes> for JobTable {
             has_queued: self.due.contains_key(of),
             has_later: self.later.contains_key(of) || self.behind.contains_key(of),
         };
-        Ok(all.collect_ordered::<BTreeMap<_, _>>().into_iter().take(LANES_MAX).map(lane).collect())
+        let all = all.collect::<IndexMap<_, _>>().into_sorted();
+        Ok(all.into_iter().take(LANES_MAX).map(lane).collect())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Requeues dead and cancelled jobs in the in-memory table.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use crate::id::JobId;
 use crate::job::encoding::TimerOrigin;
@@ -120,7 +120,7 @@ impl Apply<CancelledDependants> for JobTable {
             let has_failed = edge.must_succeed && row.cause == Some(FinalCause::DependencyFailed);
             has_failed.then_some((*seq, row.spec.id))
         });
-        Ok(cancelled.collect_ordered::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
+        Ok(cancelled.collect_ordered::<BTreeSet<_>>().into_iter().take(m.max).collect())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The schedules of the reference model.
 
+use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::insert::Inserted;
@@ -11,7 +12,8 @@ impl Apply<ReadSchedules> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadSchedules) -> StoreResult<Schedules> {
         let ScheduleTable { edition, rows } = &self.schedules;
         let is_wanted = |row: &&ScheduleRow| m.known != Some(*edition) || m.keys.contains(&row.key);
-        let rows = rows.values().filter(is_wanted).cloned().collect();
+        let mut rows: Vec<_> = rows.values().filter(is_wanted).cloned().collect();
+        rows.order_by(|a, b| a.key.cmp(&b.key));
         Ok(Schedules { now_ms: now.unix_ms, edition: *edition, rows })
     }
 }
@@ -34,7 +36,7 @@ impl Apply<SwapSchedule> for JobTable {
             Some(record) => {
                 self.schedules.rows.insert(key.clone(), ScheduleRow { key, version, record })
             }
-            None => self.schedules.rows.remove(&key),
+            None => self.schedules.rows.swap_remove(&key),
         };
         if m.is_edit {
             self.schedules.edition = version;

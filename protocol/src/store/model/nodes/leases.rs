@@ -3,6 +3,7 @@
 use crate::id::{Generation, Owner, StoreId};
 use crate::job::handlers::HandlerSet;
 use crate::job::{Claim, JobState};
+use crate::sort::SortedEntry;
 use crate::store::StoreError;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -38,15 +39,15 @@ impl Apply<Register> for JobTable {
             handlers: m.handlers.digest(),
             term: m.term,
         };
-        self.nodes.insert(m.node.clone(), lease);
-        self.departed.remove(&m.node);
+        self.nodes.insert_sorted(m.node.clone(), lease);
+        self.departed.swap_remove(&m.node);
         if let Some(nodes) = &mut self.registered_since_loss {
             nodes.insert(m.node.clone());
         }
         self.handlers.insert(m.node.clone(), m.handlers.clone());
         self.slots.insert(m.node.clone(), m.slots);
         let notes = NodeNotes { renewed_ms: now.unix_ms, ..NodeNotes::default() };
-        self.notes.insert(m.node.clone(), notes);
+        self.notes.insert_sorted(m.node.clone(), notes);
         self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults(Default::default()));
         self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
         Ok(Registered {
@@ -70,7 +71,7 @@ impl Apply<Renew> for JobTable {
         if let Some(lease) = self.live_mut(&m.owner) {
             lease.renewals += 1;
         }
-        let notes = self.notes.entry(m.owner.node.clone()).or_default();
+        let notes = self.notes.entry(m.owner.node.clone()).or_default_sorted();
         notes.renewed_ms = now.unix_ms;
         let is_drain_requested = notes.is_drain_requested;
         self.expire(now);

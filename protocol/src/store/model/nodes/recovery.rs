@@ -26,7 +26,7 @@ impl JobTable {
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
         let end = self.declared_ends.swap_remove(node).unwrap_or(end);
-        if let Some(notes) = self.notes.remove(node) {
+        if let Some(notes) = self.notes.shift_remove(node) {
             self.departed.insert(node.clone(), (notes.renewed_ms, end));
         }
         let (mut reaped, mut strikes) = (Reaped::default(), Strikes::default());

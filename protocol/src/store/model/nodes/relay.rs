@@ -1,6 +1,7 @@
 //! Stores and delivers parcels in the in-memory table. The table has no notifications, so hints are
 //! dropped.
 
+use crate::sort::IntoSorted;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::model::{Apply, JobTable};
@@ -21,17 +22,23 @@ impl Apply<SwapParcels> for JobTable {
             let parcel = StoredParcel { from: m.node.clone(), to, payload };
             self.parcels.insert((m.node.clone(), number), (now.monotonic_ms, parcel));
         }
+        if !m.outgoing.is_empty() {
+            self.parcels = std::mem::take(&mut self.parcels).into_sorted();
+        }
         let is_taken = |(at, it): &(u64, StoredParcel)| {
             it.to == m.node
                 || it.from == m.node && now.monotonic_ms.abs_diff(*at) >= PARCEL_RETURN_MS
         };
         let count =
             batch_len(self.parcels.values().filter(|it| is_taken(it)).map(|it| it.1.payload.len()));
-        let mut room = 0..count;
-        let taken = self
-            .parcels
-            .extract_if(.., |_, it| is_taken(it) && room.next().is_some())
-            .collect::<Vec<_>>();
-        Ok(taken.into_iter().map(|(_, (_, parcel))| parcel).collect())
+        let mut taken = Vec::new();
+        self.parcels.retain(|_, it| {
+            let stays = taken.len() == count || !is_taken(it);
+            if !stays {
+                taken.push(it.1.clone());
+            }
+            stays
+        });
+        Ok(taken)
     }
 }

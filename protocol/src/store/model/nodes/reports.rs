@@ -1,6 +1,7 @@
 //! Implements node reports and drain requests for the in-memory table.
 
 use crate::id::NodeId;
+use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::model::{Apply, JobTable};
@@ -56,7 +57,9 @@ impl Apply<ListCrashed> for JobTable {
         let recent = self.departed.iter().filter(|(_, (ms, end))| {
             *end != LeaseEnd::Stop && ms.abs_diff(now.unix_ms) < CRASH_LISTED_MS
         });
-        Ok(recent.map(|(node, _)| node.clone()).collect())
+        let mut nodes: Vec<_> = recent.map(|(node, _)| node.clone()).collect();
+        nodes.order_by(Ord::cmp);
+        Ok(nodes)
     }
 }
 
@@ -70,11 +73,11 @@ impl Apply<ForgetNodes> for JobTable {
             row.errors.iter().map(|(error, _)| &error.node).chain(&row.owner).chain([&row.affinity])
         });
         for node in of_jobs.chain(self.defaults.values().flatten().map(|(owner, _)| &owner.node)) {
-            unused.remove(node);
+            unused.swap_remove(node);
         }
+        self.nodes.retain(|node, _| !unused.contains_key(node));
         for node in unused.keys() {
-            self.departed.remove(node);
-            self.nodes.remove(node);
+            self.departed.swap_remove(node);
             self.handlers.swap_remove(node);
             self.slots.swap_remove(node);
         }

@@ -12,16 +12,16 @@ use crate::store::flows::compensation::UndoWait;
 
 /// An unwinding flow waits for a list of jobs. All its descendants share this position in the list.
 /// The flow's compensations follow, from position 1.
-const DESCENDANT: u32 = 0;
+const DESCENDANT: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwindings {
     holds: IndexMap<JobId, SerialKey>,
     holders: IndexMap<SerialKey, BTreeSet<JobId>>,
     /// The jobs that each flow waits for, with their positions.
-    waits: IndexMap<JobId, BTreeSet<(u32, JobId)>>,
+    waits: IndexMap<JobId, BTreeSet<(u64, JobId)>>,
     /// The reverse of `waits`: the flows that wait for each job, with the job's position.
-    awaited: IndexMap<JobId, BTreeSet<(u32, JobId)>>,
+    awaited: IndexMap<JobId, BTreeSet<(u64, JobId)>>,
     undoers: IndexMap<u64, Option<SerialKey>>,
     undoers_by_key: IndexMap<SerialKey, BTreeSet<u64>>,
     /// The seqs of the stored compensations that have ever died.
@@ -69,7 +69,7 @@ impl Unwindings {
         self.add_wait(flow, last.map_or(DESCENDANT, |(nth, _)| *nth) + 1, job);
     }
 
-    fn add_wait(&mut self, flow: JobId, nth: u32, job: JobId) {
+    fn add_wait(&mut self, flow: JobId, nth: u64, job: JobId) {
         self.waits.entry(flow).or_default().insert((nth, job));
         self.awaited.entry(job).or_default().insert((nth, flow));
     }

@@ -1,11 +1,11 @@
 //! The reference model's storage for schedules.
 
-use std::collections::BTreeMap;
+use indexmap::IndexMap;
 
 use crate::store::jobs::schedules::ScheduleRow;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScheduleTable {
     pub(crate) edition: i64,
-    pub(crate) rows: BTreeMap<String, ScheduleRow>,
+    pub(crate) rows: IndexMap<String, ScheduleRow>,
 }

@@ -25,3 +25,14 @@ pub(crate) fn remove_from_hashed<K: Hash + Eq, T: Ord>(
         sets.swap_remove(key);
     }
 }
+
+/// Like [`remove_from`], for an index with few keys that is kept sorted.
+pub(crate) fn remove_from_sorted<K: Hash + Eq, T: Ord>(
+    sets: &mut IndexMap<K, BTreeSet<T>>,
+    key: &K,
+    item: &T,
+) {
+    if sets.get_mut(key).is_some_and(|set| set.remove(item) && set.is_empty()) {
+        sets.shift_remove(key);
+    }
+}

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+
 use crate::id::FencingToken;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::flows::mailbox::{Arrival, MailSource};
@@ -52,8 +54,9 @@ impl StoredStep {
 pub(crate) struct StepList {
     /// The steps, numbered in the order in which they were stored.
     steps: BTreeMap<u64, StoredStep>,
-    numbers: BTreeMap<Arc<str>, u64>,
-    open_waits: BTreeSet<(FencingToken, u64)>,
+    numbers: IndexMap<Arc<str>, u64>,
+    /// Each has the number of its token and the number of its step.
+    open_waits: BTreeSet<(u64, u64)>,
 }
 
 impl StepList {
@@ -71,7 +74,7 @@ impl StepList {
 
     /// Iterates over the open waits that were last polled under `token`.
     pub(crate) fn polled(&self, token: FencingToken) -> impl Iterator<Item = &StoredStep> {
-        self.open_waits.range((token, 0)..=(token, u64::MAX)).map(|(_, nth)| &self.steps[nth])
+        self.open_waits.range((token.0, 0)..=(token.0, u64::MAX)).map(|(_, nth)| &self.steps[nth])
     }
 
     /// Rouses the quiet waits that list the newly ready `source`, so that they count as polled
@@ -92,17 +95,17 @@ impl StepList {
     pub(crate) fn put(&mut self, step: StoredStep) {
         let next = self.steps.last_key_value().map_or(0, |(last, _)| last + 1);
         let nth = *self.numbers.entry(step.name.clone()).or_insert(next);
-        let open = (!step.awaits.is_empty()).then_some((step.token, nth));
+        let open = (!step.awaits.is_empty()).then_some((step.token.0, nth));
         if let Some(replaced) = self.steps.insert(nth, step) {
-            self.open_waits.remove(&(replaced.token, nth));
+            self.open_waits.remove(&(replaced.token.0, nth));
         }
         self.open_waits.extend(open);
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<StoredStep> {
-        let nth = self.numbers.remove(name)?;
+        let nth = self.numbers.swap_remove(name)?;
         let step = self.steps.remove(&nth)?;
-        self.open_waits.remove(&(step.token, nth));
+        self.open_waits.remove(&(step.token.0, nth));
         Some(step)
     }
 
