@@ -31,6 +31,7 @@ use crate::membership::member_table::{MemberTable, is_member};
 use crate::membership::messages::LinkObserved;
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use crate::transport::channel::Endpoint;
 use crate::transport::links::{Connector, LinkError};
 use crate::transport::messages::{Dispatch, Unsent, UnsentCause};
@@ -148,6 +149,8 @@ impl Courier {
         }
     }
 }
+
+node_actor!(Courier);
 
 impl Actor for Courier {
     type Context = FairContext<Self>;

@@ -32,7 +32,8 @@ use crate::membership::member_table::MemberTable;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::singletons::host::SingletonHost;
 use crate::singletons::messages::{AwaitSingletons, CallSingleton, Incoming, SingletonCaller};
 use crate::store::messages::StoreRecipient;
@@ -143,6 +144,8 @@ impl Carrier for SingletonRouter {
     }
 }
 
+node_actor!(SingletonRouter);
+
 impl Actor for SingletonRouter {
     type Context = FairContext<Self>;
 }
@@ -157,11 +160,11 @@ impl Handler<CallSingleton> for SingletonRouter {
 }
 
 impl Handler<AwaitSingletons> for SingletonRouter {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AwaitSingletons, _: &mut Self::Context) -> Self::Result {
         let hosts = self.hosts.clone();
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             for host in hosts.into_values() {
                 host.closed().await;
             }

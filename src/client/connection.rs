@@ -7,8 +7,6 @@ use actix_rt::time::timeout;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_actors::output::poller::OutputPoller;
-#[cfg(any(feature = "sqlite", feature = "postgres-no-provider"))]
-use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_protocol::dispatch::bounds::LOOKUP_ROTATION_MAX;
@@ -139,7 +137,7 @@ async fn start(
                     opened => opened,
                 };
             let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
-            Ok((StoreHandle::of(&store.start_fair().into_addr()), None))
+            Ok((StoreHandle::of(&store.start_unsupervised()), None))
         }
         #[cfg(feature = "postgres-no-provider")]
         StoreKind::Postgres(options) => {
@@ -154,7 +152,7 @@ async fn start(
             };
             let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
             let notices = store.client_notices(name);
-            Ok((StoreHandle::of(&store.start_fair().into_addr()), Some(notices)))
+            Ok((StoreHandle::of(&store.start_unsupervised()), Some(notices)))
         }
     }
 }

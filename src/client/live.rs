@@ -73,8 +73,7 @@ impl ClientLive {
             };
             let hub = LiveHub::new(name.clone(), None, commands, find_peers, recipients)
                 .with_route_check(has_route)
-                .start_fair()
-                .into_addr();
+                .start_unsupervised();
             let route = StoreRoute::of_client(name.clone(), fastrand::u64(..), Clock.now());
             ClientRoute { driver: Driver::new(route), store: store.clone(), hub }
         });

@@ -117,7 +117,10 @@ impl LinkTable {
 
 impl Links for LinkTable {
     fn datagrams(&self, socket: Recipient<Transmit>) -> Recipient<Transmit> {
-        LinkEmulator { table: self.clone(), socket, in_flight: 0 }.start().recipient()
+        let context = Context::new();
+        let emulator = context.address();
+        spawn(context.into_future(LinkEmulator { table: self.clone(), socket, in_flight: 0 }));
+        emulator.recipient()
     }
 
     fn connector(&self) -> Arc<dyn Connector> {

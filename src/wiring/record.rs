@@ -178,5 +178,9 @@ impl Wiring {
 /// Returns a type's name without its path. For a generic wrapper, returns the name of the wrapped
 /// type.
 fn innermost<T>() -> &'static str {
-    type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>')
+    last_segment(type_name::<T>())
+}
+
+fn last_segment(path: &str) -> &str {
+    path.rsplit("::").next().unwrap_or_default().trim_end_matches('>')
 }

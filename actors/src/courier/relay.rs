@@ -20,6 +20,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
+use crate::runtime::start::node_actor;
 use crate::store::messages::StoreRecipient;
 use crate::transport::messages::{Dispatch, Parcels, Unsent, UnsentCause};
 
@@ -120,6 +121,8 @@ impl Carrier for Relay {
         }
     }
 }
+
+node_actor!(Relay);
 
 impl Actor for Relay {
     type Context = FairContext<Self>;

@@ -55,7 +55,8 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels};
 
 #[derive(Message)]
@@ -249,6 +250,8 @@ impl Carrier for ActorHost {
     }
 }
 
+node_actor!(ActorHost);
+
 impl Actor for ActorHost {
     type Context = FairContext<Self>;
 
@@ -356,23 +359,23 @@ impl Handler<AuditClaims> for ActorHost {
 }
 
 impl Handler<CancelAll> for ActorHost {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::CancelAll, ctx);
         self.alive.abort_all();
-        Box::pin(self.alive.aborted())
+        SpawnedResponse::new(self.alive.aborted())
     }
 }
 
 impl Handler<AwaitIdle> for ActorHost {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AwaitIdle, ctx: &mut Self::Context) -> Self::Result {
         let ((waiter, idle), aborted) = (oneshot::channel(), self.alive.aborted());
         self.idle_waiters.push(waiter);
         self.input(Input::Close, ctx);
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // A dropped sender means that the host is gone, and so are its turns.
             let _ = idle.await;
             aborted.await;

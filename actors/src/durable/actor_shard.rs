@@ -23,6 +23,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 
@@ -92,6 +93,8 @@ impl Shared {
         }
     }
 }
+
+node_actor!(ActorShard);
 
 impl Actor for ActorShard {
     type Context = FairContext<Self>;

@@ -77,7 +77,8 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::runtime::throttle::Throttle;
 use crate::store::messages::{Call, StoreRecipient};
 use crate::store::notices::Notices;
@@ -365,6 +366,8 @@ fn answer(ctx: &FairContext<DequeOwner>, request: impl Future<Output = Input> + 
     spawn(async move { me.do_send(Answered(request.await)) });
 }
 
+node_actor!(DequeOwner);
+
 impl Actor for DequeOwner {
     type Context = FairContext<Self>;
 
@@ -433,7 +436,7 @@ impl Handler<InsertAnswered> for DequeOwner {
 }
 
 impl Handler<Call<SaveStep>> for DequeOwner {
-    type Result = LocalBoxFuture<'static, StoreResult<Saved>>;
+    type Result = SpawnedResponse<StoreResult<Saved>>;
 
     fn handle(&mut self, Call(mut step): Call<SaveStep>, ctx: &mut Self::Context) -> Self::Result {
         self.refresh();
@@ -450,7 +453,7 @@ impl Handler<Call<SaveStep>> for DequeOwner {
             let _ = caller.send(saved);
             Input::Inserted { plans, outcomes }
         });
-        Box::pin(async move { saved.await.unwrap_or(Err(StoreError::Stopped)) })
+        SpawnedResponse::new(async move { saved.await.unwrap_or(Err(StoreError::Stopped)) })
     }
 }
 
@@ -643,12 +646,12 @@ impl Handler<ReadDepths> for DequeOwner {
 }
 
 impl Handler<ReadUnserved> for DequeOwner {
-    type Result = LocalBoxFuture<'static, StoreResult<Vec<UnservedHandler>>>;
+    type Result = SpawnedResponse<StoreResult<Vec<UnservedHandler>>>;
 
     fn handle(&mut self, _: ReadUnserved, _: &mut Self::Context) -> Self::Result {
         self.refresh();
         let by = self.driver.machine().handlers_of_members();
-        self.read_unserved(Unserved { by, known: Vec::new() })
+        SpawnedResponse::new(self.read_unserved(Unserved { by, known: Vec::new() }))
     }
 }
 

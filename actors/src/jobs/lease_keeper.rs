@@ -26,6 +26,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use crate::runtime::task::{join_few, spawn};
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
@@ -420,6 +421,8 @@ impl Carrier for LeaseKeeper {
         }
     }
 }
+
+node_actor!(LeaseKeeper);
 
 impl Actor for LeaseKeeper {
     type Context = FairContext<Self>;

@@ -53,8 +53,9 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::{Metrics, MetricsSnapshot};
+use crate::runtime::start::node_actor;
 use crate::runtime::subscribers::{Publisher, Subscribers};
-use crate::runtime::task::spawn;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
 
@@ -226,6 +227,8 @@ impl Carrier for ResultCollector {
     }
 }
 
+node_actor!(ResultCollector);
+
 impl Actor for ResultCollector {
     type Context = FairContext<Self>;
 
@@ -277,14 +280,14 @@ impl Handler<AwaitWithin> for ResultCollector {
 }
 
 impl Handler<CancelJobs> for ResultCollector {
-    type Result = LocalBoxFuture<'static, StoreResult<Vec<JobId>>>;
+    type Result = SpawnedResponse<StoreResult<Vec<JobId>>>;
 
     fn handle(&mut self, CancelJobs(jobs): CancelJobs, ctx: &mut Self::Context) -> Self::Result {
         let Some(Recipients { cancel, .. }) = &self.recipients else {
-            return Box::pin(async { Ok(Vec::new()) });
+            return SpawnedResponse::new(async { Ok(Vec::new()) });
         };
         let (cancel, me) = (cancel.call(Cancel { jobs }), ctx.address());
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             let cancelled = cancel.await?;
             let running = cancelled.running.iter().map(|(job, _)| job);
             let jobs = cancelled.ended.iter().chain(running).copied().collect();

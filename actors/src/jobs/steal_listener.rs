@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use actix::prelude::*;
 use actix_rt::time::timeout;
 use arc_swap::ArcSwap;
@@ -72,6 +73,8 @@ impl StealListener {
         Self { port: Some((listener, endpoint, victim)) }
     }
 }
+
+node_actor!(StealListener);
 
 impl Actor for StealListener {
     type Context = FairContext<Self>;

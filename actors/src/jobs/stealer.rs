@@ -19,6 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
@@ -252,6 +253,8 @@ fn transfer_error(error: &StoreError) -> TransferError {
         _ => TransferError::NotCommitted,
     }
 }
+
+node_actor!(Stealer);
 
 impl Actor for Stealer {
     type Context = FairContext<Self>;

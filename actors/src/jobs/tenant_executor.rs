@@ -48,7 +48,8 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
@@ -290,6 +291,8 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
     }
 }
 
+node_actor!(TenantExecutor);
+
 impl Actor for TenantExecutor {
     type Context = FairContext<Self>;
 
@@ -526,7 +529,7 @@ impl Handler<Answered> for TenantExecutor {
 }
 
 impl Handler<ChangeSlot> for TenantExecutor {
-    type Result = ResponseFuture<bool>;
+    type Result = SpawnedResponse<bool>;
 
     fn handle(&mut self, change: ChangeSlot, ctx: &mut Self::Context) -> Self::Result {
         let (answer, answered) = oneshot::channel();
@@ -537,18 +540,18 @@ impl Handler<ChangeSlot> for TenantExecutor {
                 if change.is_wanted { Input::Resume { serial } } else { Input::Rest { serial } };
             self.input(input, ctx);
         }
-        Box::pin(async { answered.await.unwrap_or(false) })
+        SpawnedResponse::new(async { answered.await.unwrap_or(false) })
     }
 }
 
 impl Handler<CancelAll> for TenantExecutor {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::CancelAll, ctx);
         self.recalled.clear();
         self.alive.abort_all();
-        Box::pin(self.alive.aborted())
+        SpawnedResponse::new(self.alive.aborted())
     }
 }
 
@@ -595,14 +598,14 @@ impl Handler<PauseStarts> for TenantExecutor {
 }
 
 impl Handler<AwaitIdle> for TenantExecutor {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AwaitIdle, ctx: &mut Self::Context) -> Self::Result {
         let (sender, receiver) = oneshot::channel();
         self.idle_waiters.push(sender);
         self.input(Input::AwaitIdle, ctx);
         let cancelled = self.alive.aborted();
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // A dropped sender means that the executor is gone, and so are its jobs.
             let _ = receiver.await;
             cancelled.await;

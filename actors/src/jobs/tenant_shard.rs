@@ -33,6 +33,7 @@ use crate::runtime::clock::unix_ms;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
@@ -74,6 +75,8 @@ impl TenantShard {
         Self { setup, executor, answers, warnings: Rc::default() }
     }
 }
+
+node_actor!(TenantShard);
 
 impl Actor for TenantShard {
     type Context = FairContext<Self>;

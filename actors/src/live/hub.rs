@@ -31,7 +31,8 @@ use super::feed::SubjectFeed;
 use super::handle::{CommandBatch, HubCommand, HubCommands, Live};
 use super::quota::QuotaGuard;
 use crate::runtime::driver::{Carrier, Driver};
-use crate::runtime::fair::FairContext;
+use crate::runtime::fair::{FairContext, StartFair};
+use crate::runtime::start::node_actor;
 use crate::store::messages::StoreRecipient;
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 
@@ -233,6 +234,17 @@ impl Carrier for LiveHub {
         }
     }
 }
+
+impl LiveHub {
+    /// Starts the actor on the current arbiter, outside a node. Unlike `start_fair`, this method is
+    /// not compiled again in the caller's crate.
+    #[inline(never)]
+    pub fn start_unsupervised(self) -> Addr<Self> {
+        self.start_fair().into_addr()
+    }
+}
+
+node_actor!(LiveHub);
 
 impl Actor for LiveHub {
     type Context = FairContext<Self>;

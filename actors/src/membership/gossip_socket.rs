@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use actix_rt::time::{sleep, timeout};
-use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
 use meshwork_protocol::bounds::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX};
 use meshwork_protocol::id::Generation;
@@ -39,6 +38,8 @@ use crate::membership::messages::{
 use crate::platform::network::datagram_buffer_bytes;
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::SpawnedResponse;
 use crate::transport::channel::Endpoint;
 use crate::transport::entropy::random;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
@@ -185,6 +186,8 @@ impl GossipSocket {
     }
 }
 
+node_actor!(GossipSocket);
+
 impl Actor for GossipSocket {
     type Context = FairContext<Self>;
 
@@ -321,11 +324,11 @@ impl Handler<SetKeyring> for GossipSocket {
 }
 
 impl Handler<Dial> for GossipSocket {
-    type Result = LocalBoxFuture<'static, Result<(Sender, GossipResponse), DialError>>;
+    type Result = SpawnedResponse<Result<(Sender, GossipResponse), DialError>>;
 
     fn handle(&mut self, Dial { to, request }: Dial, _: &mut Self::Context) -> Self::Result {
         let (endpoint, connector) = (self.endpoint.clone(), self.connector.clone());
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             let addrs = resolve(&to, endpoint.identity.gossip()).await?;
             let exchange = async {
                 let (addr, stream) = connect_any(connector.as_ref(), &addrs).await?;

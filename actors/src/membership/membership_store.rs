@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
-use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::membership::members::{DialError, Effect, Input, Members};
 use meshwork_protocol::membership::{MembershipEvent, MembershipSnapshot};
 use meshwork_protocol::wire::datagram::Sender;
@@ -46,8 +45,9 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::messages::NodeNotice;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::start::node_actor;
 use crate::runtime::subscribers::{Publisher, Subscribers};
-use crate::runtime::task::spawn;
+use crate::runtime::task::{SpawnedResponse, spawn};
 
 /// The actors that `MembershipStore` sends to.
 pub struct Recipients {
@@ -119,6 +119,8 @@ impl MembershipStore {
         self.table.store(Arc::new(MemberTable { epoch, members }));
     }
 }
+
+node_actor!(MembershipStore);
 
 impl Actor for MembershipStore {
     type Context = FairContext<Self>;
@@ -245,7 +247,7 @@ impl Handler<SetTags> for MembershipStore {
 }
 
 impl Handler<PeerRequest> for MembershipStore {
-    type Result = LocalBoxFuture<'static, Option<GossipResponse>>;
+    type Result = SpawnedResponse<Option<GossipResponse>>;
 
     fn handle(
         &mut self,
@@ -259,7 +261,7 @@ impl Handler<PeerRequest> for MembershipStore {
         self.requests.retain(|_, peer| !peer.is_closed());
         self.requests.insert(id, sender);
         self.input(Input::Request { id, from, request }, ctx);
-        Box::pin(async move { receiver.await.ok() })
+        SpawnedResponse::new(async move { receiver.await.ok() })
     }
 }
 
@@ -312,12 +314,12 @@ impl Handler<LeasesListed> for MembershipStore {
 }
 
 impl Handler<Leave> for MembershipStore {
-    type Result = LocalBoxFuture<'static, ()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: Leave, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::Leave, ctx);
         let announced = self.recipients.announce_leave.send(AnnounceLeave);
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // If the prober has stopped, nothing is announced. Peers then detect the departure by
             // probing.
             let _ = announced.await;

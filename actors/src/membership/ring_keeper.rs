@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
@@ -38,6 +39,8 @@ impl RingKeeper {
         }
     }
 }
+
+node_actor!(RingKeeper);
 
 impl Actor for RingKeeper {
     type Context = FairContext<Self>;

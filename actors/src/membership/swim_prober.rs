@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::fair::FairContext;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use actix::prelude::*;
-use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::member::links::LinkObservation;
@@ -101,6 +101,8 @@ impl SwimProber {
         }
     }
 }
+
+node_actor!(SwimProber);
 
 impl Actor for SwimProber {
     type Context = FairContext<Self>;
@@ -207,7 +209,7 @@ impl Handler<ReadRoundTrips> for SwimProber {
 }
 
 impl Handler<AnnounceLeave> for SwimProber {
-    type Result = LocalBoxFuture<'static, ()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AnnounceLeave, ctx: &mut Self::Context) -> Self::Result {
         self.refresh();
@@ -227,7 +229,7 @@ impl Handler<AnnounceLeave> for SwimProber {
             }
         }
         self.dispatch(ctx);
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // A peer that misses the announcement detects the departure by probing.
             futures_util::future::join_all(announcements).await;
         })

@@ -11,6 +11,7 @@ use meshwork_protocol::passes::bounds::PASS_BEAT_EVERY;
 
 use super::directory::heartbeat::Heartbeat;
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 
 /// The actor that writes this process's heartbeats.
 pub struct HeartbeatWriter(Heartbeat);
@@ -21,6 +22,8 @@ impl HeartbeatWriter {
         Self(heartbeat)
     }
 }
+
+node_actor!(HeartbeatWriter);
 
 impl Actor for HeartbeatWriter {
     type Context = FairContext<Self>;

@@ -15,6 +15,7 @@
 //! the arbiter's other tasks. The actor stops doing so if most of its polls find no reply.
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
@@ -94,6 +95,8 @@ impl PassSubmitter {
         Ok(answer)
     }
 }
+
+node_actor!(PassSubmitter);
 
 impl Actor for PassSubmitter {
     type Context = FairContext<Self>;

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::SpawnedResponse;
 use actix::prelude::*;
 use meshwork_protocol::passes::WorkerIndex;
 
@@ -66,6 +68,8 @@ impl PassWorker {
     }
 }
 
+node_actor!(PassWorker);
+
 impl Actor for PassWorker {
     type Context = FairContext<Self>;
 }
@@ -94,12 +98,12 @@ impl Handler<AddWorkers> for PassWorker {
 }
 
 impl Handler<StopWorkers> for PassWorker {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: StopWorkers, _: &mut FairContext<Self>) -> Self::Result {
         let threads = std::mem::take(&mut self.threads);
         threads.iter().for_each(WorkerThread::stop);
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             let joined =
                 actix_rt::task::spawn_blocking(|| threads.into_iter().for_each(WorkerThread::join));
             if let Err(error) = joined.await {

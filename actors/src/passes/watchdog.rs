@@ -15,6 +15,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 use actix::prelude::*;
 use meshwork_protocol::passes::ClientIndex;
 use meshwork_protocol::passes::recovery::{Effect, Input, Recovery};
@@ -188,6 +189,8 @@ async fn wait_for(ended: AsyncFd<OwnedFd>) {
     // An error only means that the reactor has shut down.
     let _ = ended.readable().await;
 }
+
+node_actor!(Watchdog);
 
 impl Actor for Watchdog {
     type Context = FairContext<Self>;

@@ -16,7 +16,7 @@ use meshwork_protocol::id::Generation;
 use tokio::sync::{mpsc, watch};
 
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
-use crate::runtime::start::ActorDeath;
+use crate::runtime::start::{ActorDeath, node_actor};
 
 /// The reason why a node stopped. Returned by `Mesh::stopped`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,6 +148,8 @@ impl Overseer {
         });
     }
 }
+
+node_actor!(Overseer);
 
 impl Actor for Overseer {
     type Context = FairContext<Self>;

@@ -51,25 +51,60 @@ where
 
     /// Builds the actor with `make` on `arbiter`, and starts it there. If the arbiter has stopped,
     /// reports that to `deaths`.
-    // With `#[inline]`, the actor's drop code is compiled only in the codegen unit that builds the
-    // actor.
-    #[inline]
+
     pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &DeathReporter, make: F) -> RunningActor
     where
+        A: NodeActor,
         F: FnOnce(&mut FairContext<A>) -> A + Send + 'static,
     {
         let Self { name, addr, receiver } = self;
-        let build: BuildActor = Box::new(move |recorder| {
-            let mut context = FairContext::with_receiver(receiver, Budget::default());
-            let actor = make(&mut context);
-            Box::pin(FairLife::recorded(context, actor, recorder))
-        });
-        supervise(name, Box::new(addr), build, arbiter, deaths)
+        supervise(name, Box::new(addr), A::builder(receiver, Box::new(make)), arbiter, deaths)
     }
 }
 
+/// An actor that [`Unstarted`] can start. Implement it with `node_actor!`, beside the actor.
+///
+/// The code that runs and drops the actor is then compiled once, in the actor's module, and not
+/// again in each crate that starts the actor.
+pub trait NodeActor: Actor<Context = FairContext<Self>> {
+    /// Returns a function that builds the actor with `make`, to receive from `receiver`.
+    fn builder(receiver: AddressReceiver<Self>, make: MakeActor<Self>) -> BuildActor;
+}
+
+/// Implements [`NodeActor`] for an actor type.
+macro_rules! node_actor {
+    ($actor:ty) => {
+        impl $crate::runtime::start::NodeActor for $actor {
+            #[inline(never)]
+            fn builder(
+                receiver: actix::dev::channel::AddressReceiver<Self>,
+                make: $crate::runtime::start::MakeActor<Self>,
+            ) -> $crate::runtime::start::BuildActor {
+                $crate::runtime::start::builder(receiver, make)
+            }
+        }
+    };
+}
+pub(crate) use node_actor;
+
+// With `#[inline]`, the actor's drop code is compiled only in the codegen unit of its module.
+#[inline]
+pub(crate) fn builder<A: NodeActor>(
+    receiver: AddressReceiver<A>,
+    make: MakeActor<A>,
+) -> BuildActor {
+    Box::new(move |recorder| {
+        let mut context = FairContext::with_receiver(receiver, Budget::default());
+        let actor = make(&mut context);
+        Box::pin(FairLife::recorded(context, actor, recorder))
+    })
+}
+
+/// Constructs an actor in its context.
+pub type MakeActor<A> = Box<dyn FnOnce(&mut FairContext<A>) -> A + Send>;
+
 /// Builds an actor, and returns the future that runs it.
-type BuildActor = Box<dyn FnOnce(Arc<SliceRecorder>) -> LocalBoxFuture<'static, ()> + Send>;
+pub type BuildActor = Box<dyn FnOnce(Arc<SliceRecorder>) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Runs an actor on `arbiter`, and reports its death. This is not generic, so it is compiled once.
 fn supervise(
@@ -222,6 +257,8 @@ mod tests {
     use crate::runtime::clock::Clock;
 
     struct Echo;
+
+    node_actor!(Echo);
 
     impl Actor for Echo {
         type Context = FairContext<Self>;

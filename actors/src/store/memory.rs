@@ -18,6 +18,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::Caller;
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::node_actor;
 
 /// A store that keeps its jobs only in memory.
 #[derive(Debug)]
@@ -79,6 +80,8 @@ impl Default for MemoryStore {
         Self::new(StoreClock::default(), CrashRule::default())
     }
 }
+
+node_actor!(MemoryStore);
 
 impl Actor for MemoryStore {
     type Context = FairContext<Self>;

@@ -2,8 +2,6 @@
 
 use crate::setup::config::ConfigError;
 use meshwork_actors::admin::Admin;
-#[cfg(any(feature = "sqlite", feature = "postgres-no-provider"))]
-use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore, ServerFacts};
@@ -145,7 +143,7 @@ fn sqlite(
     }
     let open = if shared_file { SqliteStore::open_shared } else { SqliteStore::open };
     match open(&path, &SqliteOptions { upgrade: false, ..options.clone() }) {
-        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_unsupervised()))),
         Err(OpenError::Older { found, .. }) if !options.upgrade => {
             return Err(unmigrated(found.into()));
         }
@@ -194,7 +192,7 @@ async fn open_postgres(
     let mut looking = options.clone();
     looking.upgrade = false;
     found.push(match PostgresStore::open(looking).await {
-        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_fair().into_addr()))),
+        Ok(store) => return Ok(Some(StoreHandle::of(&store.start_unsupervised()))),
         Err(ConnectError::Older { found, .. }) if !options.upgrade => {
             return Err(unmigrated(found.into()));
         }

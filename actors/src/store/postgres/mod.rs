@@ -127,9 +127,9 @@ use super::messages::{AnyCall, Close, Serve, StoreHandle};
 pub use super::migrated::Migrated;
 use super::notices::Notices;
 use super::reply::{self, Caller};
-use crate::runtime::fair::FairContext;
-use crate::runtime::start::{DeathReporter, RunningActor, Unstarted};
-use crate::runtime::task::{join_few, spawn};
+use crate::runtime::fair::{FairContext, StartFair};
+use crate::runtime::start::{DeathReporter, RunningActor, Unstarted, node_actor};
+use crate::runtime::task::{SpawnedResponse, join_few, spawn};
 
 /// The store in a PostgreSQL database.
 pub struct PostgresStore {
@@ -231,6 +231,17 @@ impl fmt::Debug for PostgresStore {
             .finish_non_exhaustive()
     }
 }
+
+impl PostgresStore {
+    /// Starts the actor on the current arbiter, outside a node. Unlike `start_fair`, this method is
+    /// not compiled again in the caller's crate.
+    #[inline(never)]
+    pub fn start_unsupervised(self) -> Addr<Self> {
+        self.start_fair().into_addr()
+    }
+}
+
+node_actor!(PostgresStore);
 
 impl Actor for PostgresStore {
     type Context = FairContext<Self>;
@@ -454,7 +465,7 @@ impl<O: PgOperation> Serve<O> for PostgresStore {
 }
 
 impl Handler<Close> for PostgresStore {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: Close, ctx: &mut Self::Context) -> Self::Result {
         let closed = RequestQueues::ROLES.map(|role| {
@@ -463,7 +474,7 @@ impl Handler<Close> for PostgresStore {
             closed
         });
         let me = ctx.address();
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             join_few(&mut closed.into_iter()).await;
             me.do_send(ConnectionsClosed);
         })

@@ -52,7 +52,8 @@ use super::notices::Notices;
 use super::reply::Caller;
 use crate::platform::filesystem::{Filesystem, Medium};
 use crate::runtime::clock::Clock;
-use crate::runtime::fair::FairContext;
+use crate::runtime::fair::{FairContext, StartFair};
+use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 
 /// The schema version that this build reads and writes.
@@ -241,6 +242,17 @@ impl fmt::Debug for SqliteStore {
         f.debug_struct("SqliteStore").finish_non_exhaustive()
     }
 }
+
+impl SqliteStore {
+    /// Starts the actor on the current arbiter, outside a node. Unlike `start_fair`, this method is
+    /// not compiled again in the caller's crate.
+    #[inline(never)]
+    pub fn start_unsupervised(self) -> Addr<Self> {
+        self.start_fair().into_addr()
+    }
+}
+
+node_actor!(SqliteStore);
 
 impl Actor for SqliteStore {
     type Context = FairContext<Self>;
