@@ -46,6 +46,9 @@ pub trait IntoSorted {
 
 impl<K: Ord, V> IntoSorted for IndexMap<K, V> {
     fn into_sorted(mut self) -> Self {
+        if self.len() < 2 {
+            return self;
+        }
         let key = |at| self.get_index(at).map(|(key, _)| key);
         let sources = sorted_indexes(self.len(), &mut |a, b| key(a).cmp(&key(b)));
         permute(sources, &mut |a, b| self.swap_indices(a, b));
@@ -55,6 +58,9 @@ impl<K: Ord, V> IntoSorted for IndexMap<K, V> {
 
 impl<K: Ord> IntoSorted for IndexSet<K> {
     fn into_sorted(mut self) -> Self {
+        if self.len() < 2 {
+            return self;
+        }
         let sources = sorted_indexes(self.len(), &mut |a, b| self[a].cmp(&self[b]));
         permute(sources, &mut |a, b| self.swap_indices(a, b));
         self

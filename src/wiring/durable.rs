@@ -102,11 +102,9 @@ impl DurableWiring {
             metrics: w.writes("ActorHost", &shared.metrics),
             registered,
         };
-        let host = Host::new(shared.identity.owner(), config, fastrand::u64(..));
-        running.push(
-            unstarted
-                .host
-                .start(&arbiters.work, deaths, |_| ActorHost::new(host, setup, recipients.host)),
-        );
+        let (owner, random) = (shared.identity.owner(), fastrand::u64(..));
+        running.push(unstarted.host.start(&arbiters.work, deaths, move |_| {
+            ActorHost::new(Host::new(owner, config, random), setup, recipients.host)
+        }));
     }
 }

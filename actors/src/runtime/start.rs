@@ -51,7 +51,6 @@ where
 
     /// Builds the actor with `make` on `arbiter`, and starts it there. If the arbiter has stopped,
     /// reports that to `deaths`.
-
     pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &DeathReporter, make: F) -> RunningActor
     where
         A: NodeActor,

@@ -18,7 +18,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::Caller;
 use crate::runtime::fair::FairContext;
-use crate::runtime::start::node_actor;
+use crate::runtime::start::{DeathReporter, RunningActor, Unstarted, node_actor};
 
 /// A store that keeps its jobs only in memory.
 #[derive(Debug)]
@@ -51,6 +51,21 @@ impl MemoryStore {
         let (sender, notices) = Notices::new();
         self.notices = Some(sender);
         notices
+    }
+
+    /// Starts an empty store at the address `slot`, and returns it with its [notices](Self::notices).
+    // Not inlined, so that the caller's crate does not compile the code that drops the tables.
+    #[inline(never)]
+    pub fn start_empty(
+        slot: Unstarted<Self>,
+        arbiter: &ArbiterHandle,
+        deaths: &DeathReporter,
+        clock: StoreClock,
+        crash_rule: CrashRule,
+    ) -> (RunningActor, Notices) {
+        let mut store = Self::new(clock, crash_rule);
+        let notices = store.notices();
+        (slot.start(arbiter, deaths, |_| store), notices)
     }
 
     fn now(&self) -> StoreTime {

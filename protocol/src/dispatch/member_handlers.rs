@@ -133,6 +133,8 @@ impl MemberHandlers {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::dispatch::deque::fixtures::{at_ms, handler, handlers, node, spec};
 
@@ -149,7 +151,7 @@ mod tests {
         let digests: IndexMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
         assert!(it.set_others(at_ms(0), digests.clone()) && !it.set_others(at_ms(0), digests));
         let reads = [it.next_read(at_ms(0)), it.next_read(at_ms(0)), it.next_read(at_ms(0))];
-        let unknown: IndexSet<_> = reads.into_iter().flatten().collect();
+        let unknown: BTreeSet<_> = reads.into_iter().flatten().collect();
         assert_eq!(unknown, [xy.digest(), y.digest()].into(), "each once");
         assert_eq!(it.others(&job("y")).count(), 0);
         it.read(at_ms(1), xy.digest(), Some(xy.clone()));

@@ -182,6 +182,8 @@ impl<'de> Deserialize<'de> for TagText {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::wire::codec;
 

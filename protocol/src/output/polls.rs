@@ -143,6 +143,8 @@ impl PollSchedule {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     fn job(n: usize) -> JobId {
@@ -154,7 +156,7 @@ mod tests {
     struct World {
         schedule: PollSchedule,
         now: Instant,
-        revisions: IndexMap<JobId, i64>,
+        revisions: BTreeMap<JobId, i64>,
         writes: i64,
     }
 

@@ -135,10 +135,10 @@ pub(crate) async fn open(
         StoreKind::Memory(crash_rule) => {
             let slot = Unstarted::<MemoryStore>::new("MemoryStore", STORE_BOUND);
             let handle = StoreHandle::of(&slot.addr());
-            let mut memory = MemoryStore::new(config.memory_clock.clone(), *crash_rule);
-            let notices = Some(memory.notices());
-            let running = slot.start(&arbiters.store, deaths, |_| memory);
-            Ok(OpenedStore { handle, own: Some(running), notices })
+            let clock = config.memory_clock.clone();
+            let (running, notices) =
+                MemoryStore::start_empty(slot, &arbiters.store, deaths, clock, *crash_rule);
+            Ok(OpenedStore { handle, own: Some(running), notices: Some(notices) })
         }
         #[cfg(feature = "sqlite")]
         StoreKind::Sqlite { path, options, shared_file } => {

@@ -21,7 +21,6 @@ use crate::wire::nudge::Nudge;
 
 /// An input of the host.
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "inputs are not queued")]
 pub enum Input {
     /// A caller on this node awaits the result of a job. It gets one [`Effect::Reply`].
     Call {

@@ -87,6 +87,8 @@ impl TypeSearch {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -94,7 +96,7 @@ mod tests {
     /// Runs a search over generated keys, given as (tenant, prefix, count). Returns the result and
     /// the number of requests.
     fn search(tenant: Option<&str>, ranges: &[(&str, &str, usize)]) -> (Value, usize) {
-        let mut keys = IndexMap::<KeyPosition, bool>::new();
+        let mut keys = BTreeMap::<KeyPosition, bool>::new();
         for &(tenant, prefix, count) in ranges {
             keys.extend(
                 (0..count)

@@ -1,5 +1,7 @@
 //! Tests each rule of the thief by asserting its exact effects, and with random inputs.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
