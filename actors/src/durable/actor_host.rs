@@ -24,16 +24,18 @@
 mod reports;
 mod requests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use indexmap::IndexMap;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
 use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::parcel::ParcelService;
@@ -53,7 +55,8 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels};
 
 #[derive(Message)]
@@ -116,8 +119,8 @@ pub struct ActorHost {
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
     // The outgoing messages, batched until the current dispatch ends.
-    turns: BTreeMap<usize, Vec<NewTurn>>,
-    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    turns: IndexMap<usize, Vec<NewTurn>>,
+    payloads: IndexMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
     reports: EventReporter,
     recipients: Recipients,
@@ -135,8 +138,8 @@ impl ActorHost {
             alive: DropTracker::default(),
             idle_waiters: Vec::new(),
             is_flush_sent: false,
-            turns: BTreeMap::new(),
-            payloads: BTreeMap::new(),
+            turns: IndexMap::new(),
+            payloads: IndexMap::new(),
             nudges: Vec::new(),
             reports: EventReporter::default(),
             recipients,
@@ -233,10 +236,10 @@ impl Carrier for ActorHost {
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
         let Recipients { shards, courier, nudges, events, .. } = &self.recipients;
-        while let Some((to, payloads)) = self.payloads.pop_first() {
+        for (to, payloads) in std::mem::take(&mut self.payloads).into_sorted() {
             courier.do_send(Dispatch { to, service: ParcelService::Actors, payloads });
         }
-        while let Some((shard, turns)) = self.turns.pop_first() {
+        for (shard, turns) in std::mem::take(&mut self.turns).into_sorted() {
             shards[shard].run.do_send(RunTurns(turns));
         }
         if !self.nudges.is_empty() {
@@ -246,6 +249,8 @@ impl Carrier for ActorHost {
         self.reports.take().into_iter().for_each(|it| events.do_send(it));
     }
 }
+
+node_actor!(ActorHost);
 
 impl Actor for ActorHost {
     type Context = FairContext<Self>;
@@ -354,23 +359,23 @@ impl Handler<AuditClaims> for ActorHost {
 }
 
 impl Handler<CancelAll> for ActorHost {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::CancelAll, ctx);
         self.alive.abort_all();
-        Box::pin(self.alive.aborted())
+        SpawnedResponse::new(self.alive.aborted())
     }
 }
 
 impl Handler<AwaitIdle> for ActorHost {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AwaitIdle, ctx: &mut Self::Context) -> Self::Result {
         let ((waiter, idle), aborted) = (oneshot::channel(), self.alive.aborted());
         self.idle_waiters.push(waiter);
         self.input(Input::Close, ctx);
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // A dropped sender means that the host is gone, and so are its turns.
             let _ = idle.await;
             aborted.await;

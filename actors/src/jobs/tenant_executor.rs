@@ -18,13 +18,14 @@
 //! - [`Reports`] to the deque owner;
 //! - [`JobEvents`] to the result collector.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
+use indexmap::IndexSet;
 use meshwork_protocol::dispatch::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::encoding::StepBackoff;
@@ -47,7 +48,8 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
-use crate::runtime::task::spawn;
+use crate::runtime::start::node_actor;
+use crate::runtime::task::{SpawnedResponse, spawn};
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
@@ -120,7 +122,7 @@ pub struct TenantExecutor {
     running: HashMap<Serial, HandlerControl>,
     /// The attempts that were withdrawn from their shard after their [`JobEvent::Started`]. If this
     /// node claims one again, the event is not repeated.
-    recalled: BTreeSet<(JobId, u32)>,
+    recalled: IndexSet<(JobId, u32)>,
     alive: DropTracker,
     /// The task that awaits the reply to the newest `Start`. Each such task waits for the one
     /// before it. Otherwise, the replies from one commit could be delivered out of order, and their
@@ -149,7 +151,7 @@ impl TenantExecutor {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
-            recalled: BTreeSet::new(),
+            recalled: IndexSet::new(),
             alive: DropTracker::default(),
             last_start: None,
             is_check_scheduled: false,
@@ -181,7 +183,7 @@ impl TenantExecutor {
         generation: Generation,
         ctx: &mut FairContext<Self>,
     ) {
-        if !self.recalled.remove(&(attempt.job.spec.id, attempt.job.attempt)) {
+        if !self.recalled.swap_remove(&(attempt.job.spec.id, attempt.job.attempt)) {
             self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,
@@ -289,6 +291,8 @@ fn log_ends(answer: &StoreResult<Vec<bool>>) {
     }
 }
 
+node_actor!(TenantExecutor);
+
 impl Actor for TenantExecutor {
     type Context = FairContext<Self>;
 
@@ -367,8 +371,10 @@ impl Carrier for TenantExecutor {
                 if self.running.get(&serial).is_some_and(is_mine)
                     && let Some(HandlerControl { job, .. }) = self.running.remove(&serial)
                 {
-                    if self.recalled.len() >= RECALLED_MAX {
-                        self.recalled.pop_first();
+                    if self.recalled.len() >= RECALLED_MAX
+                        && let Some(&oldest) = self.recalled.iter().min()
+                    {
+                        self.recalled.swap_remove(&oldest);
                     }
                     self.recalled.insert((job.spec.id, job.attempt));
                     ctx.notify(Answered(vec![Input::Recalled { serial }]));
@@ -523,7 +529,7 @@ impl Handler<Answered> for TenantExecutor {
 }
 
 impl Handler<ChangeSlot> for TenantExecutor {
-    type Result = ResponseFuture<bool>;
+    type Result = SpawnedResponse<bool>;
 
     fn handle(&mut self, change: ChangeSlot, ctx: &mut Self::Context) -> Self::Result {
         let (answer, answered) = oneshot::channel();
@@ -534,18 +540,18 @@ impl Handler<ChangeSlot> for TenantExecutor {
                 if change.is_wanted { Input::Resume { serial } } else { Input::Rest { serial } };
             self.input(input, ctx);
         }
-        Box::pin(async { answered.await.unwrap_or(false) })
+        SpawnedResponse::new(async { answered.await.unwrap_or(false) })
     }
 }
 
 impl Handler<CancelAll> for TenantExecutor {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::CancelAll, ctx);
         self.recalled.clear();
         self.alive.abort_all();
-        Box::pin(self.alive.aborted())
+        SpawnedResponse::new(self.alive.aborted())
     }
 }
 
@@ -592,14 +598,14 @@ impl Handler<PauseStarts> for TenantExecutor {
 }
 
 impl Handler<AwaitIdle> for TenantExecutor {
-    type Result = ResponseFuture<()>;
+    type Result = SpawnedResponse<()>;
 
     fn handle(&mut self, _: AwaitIdle, ctx: &mut Self::Context) -> Self::Result {
         let (sender, receiver) = oneshot::channel();
         self.idle_waiters.push(sender);
         self.input(Input::AwaitIdle, ctx);
         let cancelled = self.alive.aborted();
-        Box::pin(async move {
+        SpawnedResponse::new(async move {
             // A dropped sender means that the executor is gone, and so are its jobs.
             let _ = receiver.await;
             cancelled.await;

@@ -18,6 +18,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::Caller;
 use crate::runtime::fair::FairContext;
+use crate::runtime::start::{DeathReporter, RunningActor, Unstarted, node_actor};
 
 /// A store that keeps its jobs only in memory.
 #[derive(Debug)]
@@ -52,6 +53,21 @@ impl MemoryStore {
         notices
     }
 
+    /// Starts an empty store at the address `slot`, and returns it with its [notices](Self::notices).
+    // Not inlined, so that the caller's crate does not compile the code that drops the tables.
+    #[inline(never)]
+    pub fn start_empty(
+        slot: Unstarted<Self>,
+        arbiter: &ArbiterHandle,
+        deaths: &DeathReporter,
+        clock: StoreClock,
+        crash_rule: CrashRule,
+    ) -> (RunningActor, Notices) {
+        let mut store = Self::new(clock, crash_rule);
+        let notices = store.notices();
+        (slot.start(arbiter, deaths, |_| store), notices)
+    }
+
     fn now(&self) -> StoreTime {
         StoreTime {
             unix_ms: self.clock.unix_ms(),
@@ -79,6 +95,8 @@ impl Default for MemoryStore {
         Self::new(StoreClock::default(), CrashRule::default())
     }
 }
+
+node_actor!(MemoryStore);
 
 impl Actor for MemoryStore {
     type Context = FairContext<Self>;
