@@ -67,7 +67,7 @@ pub enum AttentionKind {
     MissedSchedule,
     /// A mesh-wide limit holds due jobs back.
     Limit,
-    /// A mistake in code or input has stopped flows that have compensations.
+    /// A mistake in code or input has stopped flows.
     HaltedFlow,
     /// No node can read the state of some durable actors, so their messages wait.
     UnreadableActor,

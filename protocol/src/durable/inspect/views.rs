@@ -42,8 +42,8 @@ pub struct ActorSummary {
     pub format: Option<u32>,
     /// The size of the stored record, which holds the state and the timers' names.
     pub bytes: usize,
-    /// The names of the fields that were unknown to the node that last wrote the state. They are
-    /// kept for a release that knows them.
+    /// The names of the fields that a node of meshwork 0.1 did not know, and set aside when it wrote
+    /// the state.
     pub shelved_fields: Vec<String>,
     /// The timers that have yet to fire, the earliest first.
     pub live_timers: Vec<ActorTimer>,
