@@ -1,18 +1,19 @@
 //! Blocking job handlers, which run on a thread pool so that they cannot stall async handlers.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::attempt_log::{self, AttemptLog};
+use meshwork_actors::jobs::messages::ThreadsHandle;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::work::WORK;
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
+use meshwork_protocol::job::{AttemptEnd, Claim, HandlerRetries, JobSpec};
 use tokio::sync::oneshot;
 
 use super::context::{DataType, JobContext, arguments, checked_end_of};
@@ -73,6 +74,59 @@ impl<J: Job, Args, H: BlockingHandler<J, Args>> BlockingRunner<J, Args, H> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ThreadState {
+    Queued,
+    Running,
+    /// The future was dropped while the handler ran.
+    Abandoned,
+    Over,
+}
+
+/// Tells the executor for how long a handler keeps its thread after the attempt has given up on it.
+/// The thread and the future that awaits it each hold one.
+struct ThreadUse {
+    state: Arc<Mutex<ThreadState>>,
+    executor: Option<Arc<ThreadsHandle>>,
+    claim: Claim,
+    is_thread: bool,
+}
+
+impl ThreadUse {
+    /// Returns the parts for the thread and for the future.
+    fn of(attempt: &Attempt) -> [Self; 2] {
+        let state = Arc::new(Mutex::new(ThreadState::Queued));
+        [true, false].map(|is_thread| Self {
+            state: state.clone(),
+            executor: attempt.extensions.get(),
+            claim: attempt.job.claim(),
+            is_thread,
+        })
+    }
+
+    /// Returns `false` if nothing awaits the handler any more.
+    fn begin(&self) -> bool {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if *state == ThreadState::Queued {
+            *state = ThreadState::Running;
+        }
+        *state == ThreadState::Running
+    }
+}
+
+impl Drop for ThreadUse {
+    fn drop(&mut self) {
+        // The lock keeps the two reports in order.
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_abandoned = *state == ThreadState::Abandoned;
+        let is_abandoned = *state == ThreadState::Running && !self.is_thread;
+        *state = if is_abandoned { ThreadState::Abandoned } else { ThreadState::Over };
+        if let Some(executor) = self.executor.as_ref().filter(|_| was_abandoned || is_abandoned) {
+            executor.abandoned(self.claim, is_abandoned);
+        }
+    }
+}
+
 /// Awaits a blocking handler. `begun` fires when a thread starts the handler, and only then does
 /// the timeout start. If the handler never starts, `run` returns the reason.
 async fn run_in_thread(
@@ -104,8 +158,12 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
             .has_key()
             .then(|| attempt.steps.threads.get_or_init(Arc::default));
         let key_held = threads.map(|it| it.clone().try_read_owned());
+        let [thread, awaited] = ThreadUse::of(&attempt);
         let run = self.threads.pool.run(tenant, weight, move || {
             let _key_held = key_held;
+            if !thread.begin() {
+                return AttemptEnd::Cancelled;
+            }
             // Ignore the error, because the attempt may have been dropped in the meantime.
             let _ = begins.send(());
             attempt_log::CURRENT.sync_scope(log, || {
@@ -116,7 +174,10 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
                     .map_or_else(|end| end, |job| checked_end_of::<J>(&cx, call(job)))
             })
         });
-        Box::pin(run_in_thread(begun, at_most_once, limit, run))
+        Box::pin(async move {
+            let _awaited = awaited;
+            run_in_thread(begun, at_most_once, limit, run).await
+        })
     }
 
     fn timeout(&self, _: &JobSpec) -> Option<Duration> {

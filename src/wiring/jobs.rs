@@ -192,6 +192,8 @@ pub(crate) struct JobMachines {
 pub(crate) struct Setup {
     /// The number of handlers that run concurrently. With 0, the node runs none.
     pub(crate) slots: usize,
+    /// The number of threads for blocking handlers.
+    pub(crate) threads: usize,
     /// Whether the node steals jobs and lets other nodes steal from it.
     pub(crate) stealing: bool,
     /// The listener for connections from thieves.
@@ -287,6 +289,7 @@ impl JobWiring {
                 handlers: setup.handlers,
                 extensions: setup.extensions,
                 slots: setup.slots,
+                threads: setup.threads,
             };
             move |_| TenantExecutor::new(setup, recipients.executor)
         }));

@@ -140,6 +140,28 @@ async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
 }
 
 #[test_macros::actix]
+async fn jobs_that_wait_for_hung_blocking_handlers_hold_no_slot() {
+    let (release, held) = channel::<()>();
+    let hang = |_: Stuck, held: Data<Mutex<Receiver<()>>>| {
+        assert!(held.lock().unwrap().recv().is_err());
+        Ok::<_, JobError>(())
+    };
+    let mesh = Mesh::builder("worker-1").store(Store::memory()).slots(4).blocking_threads(2);
+    let mesh = mesh.data(Mutex::new(held)).job_blocking(hang).job(brief).start().await.unwrap();
+    // The first two time out, and keep their threads.
+    let hanging = (0..2).map(|_| Enqueue::new(&Stuck).timeout(Duration::from_millis(200)));
+    for ticket in mesh.enqueue_all(hanging.map(|it| it.max_attempts(1))).await.unwrap() {
+        mesh.outcome(&ticket).await.unwrap().into_result().unwrap_err();
+    }
+    let waiting = mesh.enqueue_all((0..20).map(|_| Enqueue::new(&Stuck))).await.unwrap();
+    let others = mesh.enqueue_all((0..20).map(|_| Enqueue::new(&Brief))).await.unwrap();
+    assert_eq!(all(&mesh, &others).await.len(), 20);
+    drop(release);
+    assert_eq!(all(&mesh, &waiting).await, [(); 20]);
+    mesh.shutdown(Duration::from_secs(10)).await;
+}
+
+#[test_macros::actix]
 async fn node_fails_to_start_if_a_blocking_handler_needs_unregistered_data() {
     let error = Mesh::builder("worker-1")
         .store(Store::memory())

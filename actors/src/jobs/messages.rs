@@ -222,6 +222,19 @@ impl SlotsHandle {
     }
 }
 
+/// Reports the blocking handlers that outlive their attempts to `TenantExecutor`. Handlers get it from
+/// their extensions.
+pub struct ThreadsHandle(pub(super) WeakRecipient<Answered>);
+
+impl ThreadsHandle {
+    /// Reports that nothing awaits the handler of `claim` any more, or that it has finally returned.
+    pub fn abandoned(&self, claim: Claim, is_running: bool) {
+        if let Some(executor) = self.0.upgrade() {
+            executor.do_send(Answered(vec![Input::Abandoned { claim, is_running }]));
+        }
+    }
+}
+
 /// Replies from the store and the shards, in order, for `TenantExecutor`.
 #[derive(Message)]
 #[rtype(result = "()")]

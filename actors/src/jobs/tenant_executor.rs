@@ -39,6 +39,7 @@ use crate::jobs::failed_tries::FailedTries;
 use crate::jobs::messages::{
     Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
     Finished, JobEvent, JobEvents, NewHandler, PauseStarts, Reports, Run, SlotsHandle,
+    ThreadsHandle,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -101,6 +102,8 @@ pub struct Setup {
     pub extensions: Extensions,
     /// The maximum number of concurrent handlers. With 0, the node runs no jobs.
     pub slots: usize,
+    /// The number of threads for blocking handlers.
+    pub threads: usize,
 }
 
 /// Controls a handler on a shard: recalls (withdraws) it before its first poll, or aborts it
@@ -145,7 +148,8 @@ impl TenantExecutor {
         let handlers = setup.handlers.iter();
         let policies = handlers.map(|(name, runner)| (name.clone(), runner.retries()));
         let (slots, shards) = (setup.slots, recipients.shards.len());
-        let config = ExecutorConfig { slots, shards, policies: policies.collect() };
+        let config =
+            ExecutorConfig { slots, shards, threads: setup.threads, policies: policies.collect() };
         let begins = recipients.shards.iter().map(|_| Vec::new());
         Self {
             driver: Driver::new(Executor::new(config)),
@@ -299,7 +303,8 @@ impl Actor for TenantExecutor {
     fn started(&mut self, ctx: &mut Self::Context) {
         let slots = SlotsHandle(ctx.address().recipient().downgrade());
         let tries = FailedTries::new(self.setup.metrics.clone());
-        self.setup.extensions = self.setup.extensions.with(slots).with(tries);
+        let threads = ThreadsHandle(ctx.address().recipient().downgrade());
+        self.setup.extensions = self.setup.extensions.with(slots).with(tries).with(threads);
         self.dispatch(ctx);
     }
 

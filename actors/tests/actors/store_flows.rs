@@ -76,6 +76,8 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE job_states DROP snoozed; ALTER TABLE handler_defaults DROP has_failure_handler;
         DROP INDEX meshwork_failed_keys; DROP INDEX meshwork_failed_leaders;
         CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key) WHERE state = 6;
+        DROP INDEX due_of; ALTER TABLE job_states DROP has_key;
+        CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1;
         ALTER TABLE job_states DROP is_declared;
         ALTER TABLE job_states DROP strikes; ALTER TABLE nodes DROP struck; DROP TABLE meshwork_subscribers;
         ALTER TABLE job_states DROP deferred_key; DROP INDEX meshwork_successors; ALTER TABLE meshwork_mail DROP successor;

@@ -69,6 +69,34 @@ async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
 }
 
 #[test_macros::actix]
+async fn large_deletion_is_complete_but_lets_other_writes_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let store = start_here(&path, &options());
+    let other = Connection::open(&path).unwrap();
+    let left = || other.query_row("SELECT count(*) FROM jobs", [], |row| row.get::<_, u32>(0));
+    for by_id in [false, true] {
+        fill(&store, 40).await;
+        let delete = async {
+            if by_id {
+                let jobs: Vec<_> = (1..=40).map(id).collect();
+                assert_eq!(ask(&store, Delete { jobs: jobs.clone() }).await, Ok(jobs));
+            } else {
+                let prune = Prune { state: JobState::Cancelled, age: Duration::ZERO, max: 99 };
+                assert_eq!(ask(&store, prune).await, Ok(40));
+            }
+        };
+        let write = async {
+            ask(&store, Cancel { jobs: vec![id(99)] }).await.unwrap();
+            left().unwrap()
+        };
+        let ((), left_at_write) = futures_util::join!(delete, write);
+        assert!(left_at_write > 0, "the write has waited for the whole deletion");
+        assert_eq!(left(), Ok(0));
+    }
+}
+
+#[test_macros::actix]
 async fn make_shrinkable_rewrites_an_old_file_only_if_the_file_is_not_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

@@ -76,6 +76,8 @@ pub struct CreditLine {
     is_batching: bool,
     /// Whether the next grant refills the batch of credits even if much of the batch is left.
     is_refill_due: bool,
+    /// The least that the next grant gives.
+    passed_on: usize,
 }
 
 impl CreditLine {
@@ -93,12 +95,19 @@ impl CreditLine {
             observed_at: Instant::ZERO,
             is_batching: false,
             is_refill_due: false,
+            passed_on: 0,
         }
     }
 
     /// Returns the additional credits to give out. `in_hand` is the number of jobs that the
     /// executor has.
     pub fn grant(&mut self, in_hand: usize) -> usize {
+        let more = self.lacking(in_hand).max(std::mem::take(&mut self.passed_on));
+        self.granted += more;
+        more
+    }
+
+    fn lacking(&mut self, in_hand: usize) -> usize {
         let is_due = std::mem::take(&mut self.is_refill_due);
         if self.is_batching && !is_due && self.granted > self.slots + self.refill_mark() {
             return 0;
@@ -113,9 +122,13 @@ impl CreditLine {
             true => self.slots.saturating_add(self.batch()),
             false => self.unbatched(),
         };
-        let more = target.saturating_sub(self.granted);
-        self.granted += more;
-        more
+        target.saturating_sub(self.granted)
+    }
+
+    /// Makes the next [`grant`](Self::grant) replace the credit of a job that is leaving, even if
+    /// the executor has too many.
+    pub fn pass_on(&mut self) {
+        self.passed_on += 1;
     }
 
     /// Makes the next [`grant`](Self::grant) refill the batch of credits even if it has not run
@@ -194,6 +207,11 @@ impl CreditLine {
     /// Records how long a start took to commit.
     pub fn observe_start(&mut self, took: Duration) {
         smooth(&mut self.start_us, took);
+    }
+
+    /// Returns the smoothed time that a start takes to commit.
+    pub fn start_time(&self) -> Duration {
+        Duration::from_micros(self.start_us)
     }
 
     /// Records how long a job held its slot.

@@ -20,6 +20,8 @@
 //! another. Jobs that are stalled there do not count against the slots, so other jobs can run in
 //! their place.
 //!
+//! A job of a blocking handler gets a slot only together with a thread (`threads.rs`).
+//!
 //! Job duration is estimated from finished jobs. When long jobs follow short ones, the estimate is
 //! too low, and more jobs are started than can run soon. The extra starts are undone. Other nodes
 //! can then take those jobs, and the jobs are not mistaken for ones that ran.
@@ -39,6 +41,7 @@ mod residents;
 mod shards;
 #[cfg(test)]
 mod tests;
+mod threads;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -57,6 +60,7 @@ pub use self::report::{
 };
 use self::residents::Residents;
 use self::shards::Shards;
+use self::threads::Threads;
 use super::audit::Audit;
 use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;
@@ -83,6 +87,8 @@ pub struct ExecutorConfig {
     pub slots: usize,
     /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
+    /// The number of threads for blocking handlers.
+    pub threads: usize,
     /// The retry policy of each handler that can run on this node.
     pub policies: IndexMap<HandlerName, HandlerRetries>,
 }
@@ -95,6 +101,8 @@ struct TrackedJob {
     stolen: bool,
     is_urgent: bool,
     is_limited: bool,
+    is_contended: bool,
+    needs_thread: bool,
     /// Whether the completion is sent together with a claim for the jobs that it unblocks.
     is_handed_over: bool,
     /// Whether the job's credit has already been returned.
@@ -174,6 +182,7 @@ pub struct Executor {
     chunks: Chunks,
     residents: Residents,
     shards: Shards,
+    threads: Threads,
     /// The pairs of tenant and handler that were last reported to the dispatcher as blocking a
     /// thread.
     held_up: BlockedKinds,
@@ -199,6 +208,7 @@ impl Executor {
         let mut executor = Self {
             credits: CreditLine::new(config.slots),
             shards: Shards::new(config.shards),
+            threads: Threads::default(),
             held_up: BlockedKinds::new(),
             config,
             jobs: BTreeMap::new(),
@@ -368,8 +378,17 @@ impl Executor {
         chunk: Option<Serial>,
         is_bearer: bool,
     ) -> Serial {
-        let Assignment { mut job, generation, waited, stolen, is_urgent, has_credit, is_limited } =
-            assignment;
+        let Assignment {
+            mut job,
+            generation,
+            waited,
+            stolen,
+            is_urgent,
+            has_credit,
+            is_limited,
+            is_contended,
+            needs_thread,
+        } = assignment;
         job.end_retries_after(self.config.policies.get(&job.spec.handler).and_then(|it| it.period));
         self.credits.take_again(usize::from(is_bearer && !has_credit));
         let serial = Serial(self.next_serial);
@@ -389,6 +408,8 @@ impl Executor {
             stolen,
             is_urgent,
             is_limited,
+            is_contended,
+            needs_thread,
             is_handed_over: false,
             is_repaid: !is_bearer,
             is_cancelled: false,
@@ -536,14 +557,14 @@ impl Executor {
 
     // Running jobs and recording their results.
 
-    /// Queues a started job for a slot. An urgent one goes before the others of its priority.
+    /// Queues a started job for a slot. An urgent or contended one goes before the rest of its priority.
     fn make_ready(&mut self, now: Instant, serial: Serial) {
         let mut at = self.ready.len();
-        if let Some(new) = self.jobs.get(&serial).filter(|new| new.is_urgent) {
+        if let Some(new) = self.jobs.get(&serial).filter(|new| new.goes_first()) {
             let is_ahead =
-                |it: &TrackedJob| it.is_urgent || it.job.spec.priority > new.job.spec.priority;
+                |it: &TrackedJob| it.goes_first() || it.job.spec.priority > new.job.spec.priority;
             at = self.ready.iter().take_while(|it| self.jobs.get(it).is_some_and(is_ahead)).count();
-            if new.job.permit == Permit::Scarce {
+            if new.job.permit == Permit::Scarce || new.is_contended {
                 self.kept.take();
             }
         }
@@ -567,7 +588,10 @@ impl Executor {
                 self.ready.remove(skipped);
                 continue;
             };
-            let is_ready = |_: &usize| held.chunk.is_none_or(|chunk| self.is_chunk_ready(chunk));
+            let is_ready = |_: &usize| {
+                held.chunk.is_none_or(|chunk| self.is_chunk_ready(chunk))
+                    && !(held.needs_thread && self.threads.are_busy(self.config.threads))
+            };
             let Some(shard) = self.shards.choose(&held.job.spec).filter(is_ready) else {
                 skipped += 1;
                 continue;
@@ -611,6 +635,9 @@ impl Executor {
         if has_slot {
             self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
             (self.running, self.began_at) = (self.running + 1, now);
+        }
+        if held.needs_thread {
+            self.threads.begin(held.job.claim());
         }
         self.shards.begin(shard);
         let TrackedJob { generation, waited, stolen, .. } = *held;
@@ -676,6 +703,8 @@ impl Executor {
     /// Frees the slot of a handler that has stopped. `end` is `None` if the lease expired.
     fn left_slot(&mut self, now: Instant, serial: Serial, mut end: Option<AttemptEnd>) {
         self.leave_chunk(serial);
+        let next = self.ready.front().and_then(|it| self.jobs.get(it));
+        let has_successor = next.is_some_and(|it| it.is_contended);
         if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
             self.effects.extend(followers.drain(..).map(|(job, result, ran)| {
                 let (recorded, again_in, error) = (Some(Recorded::Succeeded(result)), None, None);
@@ -723,20 +752,30 @@ impl Executor {
             held.retry_on = peers.successor(spec).cloned();
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);
-        if held.job.permit == Permit::Scarce {
-            // A successor is waiting for this job's permit, so have a credit ready. If this job was
-            // urgent, also keep its slot for the successor.
+        // A successor may be waiting for this job's permit, so have a credit ready. If this job went
+        // first, also keep its slot for the successor.
+        let (is_scarce, is_contended) = (held.job.permit == Permit::Scarce, held.is_contended);
+        if is_scarce {
             self.credits.refill();
-            if held.is_urgent && !self.closed {
-                self.kept.keep(now, ran);
-            }
+        } else if is_contended {
+            self.credits.pass_on();
+        }
+        if (is_scarce && held.is_urgent || is_contended && !has_successor) && !self.closed {
+            // A successor from the deque needs only its start committed.
+            self.kept.keep(now, ran, self.credits.start_time() * 2 * u32::from(is_contended));
         }
         let since = if may_wait { now + self.credits.completion_hold() } else { now };
         held.phase = JobPhase::Recording { disposition, ran, is_replaced: false, since };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
         let len = held.chunk_position.map_or(1, |chunk_position| chunk_position.len);
-        if held.charged_to.is_some() && !self.residents.contains(serial) {
+        let is_measured = held.charged_to.is_some() && !self.residents.contains(serial);
+        // The estimate decides how many jobs are started ahead. Those will not be of a full gate, if
+        // there are others.
+        let is_other = |it: &TrackedJob| {
+            !it.is_contended && matches!(it.phase, JobPhase::Running { has_slot: true, .. })
+        };
+        if is_measured && !(is_contended && self.jobs.values().any(is_other)) {
             self.credits.observe_chunk(ran, len);
         }
         self.leave(serial, Some(ran));
@@ -936,6 +975,7 @@ impl Executor {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let JobPhase::Running { shard, has_slot, .. } = held.phase else { return };
         held.phase = JobPhase::Ready { since: now };
+        self.threads.end(held.job.claim());
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
         let is_held_up = self.shards.is_any_free() && self.shards.choose(&held.job.spec).is_none();
@@ -949,15 +989,16 @@ impl Executor {
 
     // Undoing the starts of jobs that will not run here.
 
-    /// Returns the deadline for the oldest ready job to get a slot, or `None` while slots are free.
+    /// Returns the deadline for the oldest ready job to get a slot, or `None` while slots and
+    /// threads are free.
     fn ahead_until(&self) -> Option<Instant> {
-        if self.running < self.config.slots {
+        if self.running < self.config.slots && !self.threads.are_busy(self.config.threads) {
             return None;
         }
         // Urgent jobs are inserted at the front, so the oldest job is either one of them or the
         // first job after them.
         let ready = || self.ready.iter().filter_map(|serial| self.jobs.get(serial));
-        let urgent = ready().take_while(|held| held.is_urgent).count();
+        let urgent = ready().take_while(|held| held.goes_first()).count();
         let since = ready().take(urgent + 1).filter_map(|held| match held.phase {
             JobPhase::Ready { since } => Some(since),
             _ => None,
@@ -1122,8 +1163,18 @@ impl Executor {
         let TrackedJob { is_urgent, charged_to, .. } = *held;
         let is_owed = !std::mem::replace(&mut held.is_repaid, true);
         self.left.push(DepartedJob { job: held.job.clone(), is_urgent, ran, charged_to });
+        if held.needs_thread {
+            self.threads.end(held.job.claim());
+            self.report_threads();
+        }
         self.in_hand -= usize::from(charged_to.is_some());
         self.take_back_credits(usize::from(is_owed));
+    }
+
+    fn report_threads(&mut self) {
+        if let Some(threads) = self.threads.take_change() {
+            self.report(ExecutorReport::AbandonedThreads(threads));
+        }
     }
 
     fn forget(&mut self, serial: Serial) {
@@ -1257,6 +1308,10 @@ impl TrackedJob {
         }
     }
 
+    fn goes_first(&self) -> bool {
+        self.is_urgent || self.is_contended
+    }
+
     fn may_overtake(&self) -> bool {
         matches!(&self.phase, JobPhase::Recording { disposition, .. } if report::may_overtake(disposition))
     }
@@ -1342,6 +1397,11 @@ impl Machine for Executor {
             Input::Recalled { serial } => self.recalled(now, serial),
             Input::Blocked { shard, serial } => self.blocked(now, shard, serial),
             Input::Unblocked { shard } => self.unblocked(now, shard),
+            Input::Abandoned { claim, is_running } => {
+                self.threads.set_abandoned(claim, is_running);
+                self.report_threads();
+                self.fill_slots(now);
+            }
             Input::Peers(peers) => self.peers = Some(peers),
             Input::CancelAll => self.cancel_all(),
             Input::Cancelled(claims) => self.cancel(&claims),

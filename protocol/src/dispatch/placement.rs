@@ -252,10 +252,9 @@ impl JobPlacement {
         self.rng.choice(others).unwrap_or(&self.me).clone()
     }
 
-    /// Returns `true` if this node owns the job's routing key. For a job without a routing key,
-    /// returns `true` if this node accepted the job.
+    /// Returns `true` if this node owns the job's routing key. A job without one has no owner.
     pub fn owns(&self, job: &JobSpec) -> bool {
-        self.owner_of(job) == Some(&self.me)
+        job.key.is_some() && self.owner_of(job) == Some(&self.me)
     }
 
     /// Returns the owner of the job's routing key, or the accepting node if the job has no such
@@ -328,7 +327,7 @@ mod tests {
     fn job_is_placed_by_its_routing_key_or_else_on_the_node_that_accepted_it() {
         let mut it = placement(1);
         assert_eq!(it.place(&keyed("k")), node("a"), "nobody is on the ring");
-        assert!(!it.owns(&keyed("k")) && it.owns(&spec(1)));
+        assert!(!it.owns(&keyed("k")) && !it.owns(&spec(1)));
         let ring = Arc::new(HashRing::from_members(["a", "b", "c", "d"].map(node), 8));
         it.set_ring(Arc::clone(&ring));
         let both: &[&str] = &["digest", "archive"];

@@ -191,7 +191,7 @@ impl Host {
             .filter(|it| !config.types.contains_key(*it))
             .cloned()
             .collect_ordered();
-        let weights = NodeGates::new(config.sharing.clone()).begin_claim().options;
+        let weights = NodeGates::new(config.sharing.clone()).weights().options;
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
             accepts: config.here.only(|handler| config.types.contains_key(handler)),

@@ -22,6 +22,7 @@ use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
 use crate::sort::CollectOrdered;
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
+use crate::store::jobs::claims::is_heavy;
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -173,7 +174,7 @@ impl Intake {
             self.busy_until = now + BUSY_CLAIMS_FOR;
         }
         self.paused_until = (now >= self.busy_until).then(|| now + IDLE_CLAIM_PAUSE);
-        let (got, is_short) = (jobs.len(), jobs.len() < max);
+        let (got, is_short) = (jobs.len(), jobs.len() < max && !is_heavy(&jobs));
         let fill = if is_short { Fill::Short } else { Fill::Full };
         if self.poller.claimed(now, cause, (&jobs, fill), &mesh.roles)
             && self.poller.check_after_claim(now)

@@ -1,17 +1,16 @@
-//! Enforces the per-node concurrency and rate limits of tenants and handlers, and the slot caps
-//! of queues.
+//! Enforces a node's gates: the concurrency and rate limits of tenants and handlers, the slot caps
+//! of queues, and the threads for blocking handlers.
 //!
 //! A [`Gate`] counts the jobs in progress and holds a token bucket, which loses a token for each
 //! job that starts and refills at a constant rate. The gate is closed while the concurrency limit
 //! is reached or the bucket is empty.
 //!
-//! Only tenants and handlers with limits have a gate, and a gate is dropped once it is back in its
-//! initial state. Memory use therefore depends only on the recently active tenants.
+//! A gate is dropped once it is back in its initial state. Memory use therefore depends only on the
+//! recently active tenants.
 //!
 //! The deque can also *defer* a tenant in favour of others, which has the effect of a closed gate.
 
 use std::collections::BTreeSet;
-use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,19 @@ use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::job::queue::{HandlerQueue, QueueSet};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
+
+/// The gate of the threads admits this much work beyond the threads, so that none idles while starts
+/// are committed. Those jobs wait in the executor, without a slot.
+const THREAD_WORK_AHEAD: Duration = Duration::from_millis(20);
+
+/// The most jobs in [`THREAD_WORK_AHEAD`]. The executor steps over them to start other jobs.
+const THREAD_JOBS_AHEAD_MAX: u64 = 128;
+
+/// By how much more than [`Reserve::age`] a job with a routing key may be newer than its tenant's
+/// oldest job, and still be claimed first by its owner. It spans a few claims under a backlog.
+const AFFINITY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The pairs of tenant and handler whose jobs are currently not allowed to start.
 pub type BlockedKinds = BTreeSet<(Tenant, HandlerName)>;
@@ -45,7 +56,7 @@ pub struct ClaimFilter {
     /// The conditions for taking jobs whose routing keys belong to other nodes. With `None`, such
     /// jobs get no special treatment.
     pub reserve: Option<Reserve>,
-    /// Whether a tenant's jobs are taken by age alone, whichever node they were placed on.
+    /// Whether a tenant's jobs are taken by age alone, whichever node owns their keys.
     pub by_age: bool,
     /// Whether the caller is the only node that runs jobs, as in a `TestMesh`. An empty claim then
     /// means that no job is due. For other callers, a store may briefly hide a newly committed job.
@@ -54,7 +65,8 @@ pub struct ClaimFilter {
     /// cannot take itself. The set lists the exceptions: the claim leaves no permits to the jobs of
     /// these lanes.
     pub yields_except: Option<BTreeSet<HandlerQueue>>,
-    /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
+    /// The node's batch and blocking handlers. Their jobs are claimed, but start only when their chunk
+    /// is closed or a thread is free.
     pub chunked: BTreeSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<TenantOptionsMap>,
@@ -67,28 +79,61 @@ impl ClaimFilter {
             && !(self.chunked.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
     }
 
+    /// Returns for how long after a tenant's oldest job the node's own keys come first, or `None` if
+    /// the claim takes jobs by age alone. A crash suspect that is skipped cannot anchor the window.
+    pub fn affinity_window(&self) -> Option<Duration> {
+        let reserved = self.reserve.map_or(Duration::ZERO, |reserve| reserve.age);
+        (!self.by_age && !self.suspects).then(|| reserved.saturating_add(AFFINITY_WINDOW))
+    }
+
     /// Returns the number of jobs that the tenant gets per round.
     pub fn weight(&self, tenant: &Tenant) -> usize {
         self.options.of(tenant).share().max(1) as usize
     }
 }
 
+/// A limit on the jobs of one node, apart from its slots.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum NodeGate {
+    /// The limits of a tenant.
+    Tenant(Tenant),
+    /// The limits of a handler.
+    Handler(HandlerName),
+    /// The cap of a queue, which is `None` for the default queue.
+    Queue(Option<QueueName>),
+    /// The threads for blocking handlers.
+    Threads,
+}
+
+impl NodeGate {
+    fn obstacle(&self) -> Obstacle {
+        match self {
+            Self::Tenant(_) => Obstacle::TenantLimit,
+            Self::Handler(_) => Obstacle::HandlerLimit,
+            Self::Queue(_) => Obstacle::QueueCap,
+            Self::Threads => Obstacle::NoThread,
+        }
+    }
+}
+
 /// The gates of a node.
 ///
-/// Invariant: no tenant or handler exceeds its limits, provided that callers check
-/// [`Self::is_open`] before a job enters.
+/// Invariant: no gate exceeds its limits, provided that callers check that it is open before a job
+/// enters.
 #[derive(Clone, Debug, Default)]
 pub struct NodeGates {
     sharing: Sharing,
     options: Arc<TenantOptionsMap>,
-    tenants: GatesOf<Tenant>,
-    handlers: GatesOf<HandlerName>,
-    queues: GatesOf<Option<QueueName>>,
+    table: GateTable,
     /// The tenants that are deferred in favour of others. Each value is the highest priority among
     /// the tenant's jobs that may be waiting in the store.
     deferred: IndexMap<Tenant, Option<i16>>,
     /// The highest priority of the waiting jobs of tenants whose deferral has ended.
     resumed: Option<i16>,
+    /// The number of threads that still run a handler although its job has left.
+    abandoned_threads: u32,
+    /// The smoothed duration of blocking jobs.
+    thread_time: Option<Duration>,
 }
 
 impl NodeGates {
@@ -109,9 +154,63 @@ impl NodeGates {
         self.sharing.tenants.of(tenant).share()
     }
 
+    /// Returns a claim filter in which only the tenants' weights are set.
+    pub fn weights(&self) -> ClaimFilter {
+        ClaimFilter { options: self.options.clone(), ..ClaimFilter::default() }
+    }
+
+    /// Returns the limits of a gate.
+    pub fn limits(&self, gate: &NodeGate) -> Limits {
+        let at_once = |concurrency| Limits { concurrency, rate: None };
+        match gate {
+            NodeGate::Tenant(tenant) => self.sharing.tenants.of(tenant).limits(),
+            NodeGate::Handler(name) => self.sharing.handlers.get(name).copied().unwrap_or_default(),
+            NodeGate::Queue(queue) => at_once(self.sharing.queues.get(queue).copied()),
+            NodeGate::Threads => {
+                let usable = self.sharing.threads.saturating_sub(self.abandoned_threads);
+                let rounds = |time| micros(THREAD_WORK_AHEAD) / micros(time).max(1);
+                let ahead = self.thread_time.map_or(0, rounds) * u64::from(usable);
+                at_once(Some(usable + ahead.min(THREAD_JOBS_AHEAD_MAX) as u32))
+            }
+        }
+    }
+
+    /// Iterates over the job's gates that tenants share.
+    pub fn shared(&self, job: &JobSpec) -> impl Iterator<Item = NodeGate> + use<> {
+        let queue = job.terms.queue.as_ref();
+        let queue = self.is_capped(queue).then(|| NodeGate::Queue(queue.cloned()));
+        let [handler, threads] = self.of_handler(&job.handler);
+        [handler, queue, threads].into_iter().flatten()
+    }
+
+    /// Iterates over the job's gates that are closed.
+    pub fn closed(&self, job: &JobSpec) -> impl Iterator<Item = NodeGate> {
+        let all = self.of_tenant(&job.tenant).into_iter().chain(self.shared(job));
+        all.filter(|gate| self.is_closed(gate))
+    }
+
+    fn of_tenant(&self, tenant: &Tenant) -> Option<NodeGate> {
+        self.has_limits_for(tenant).then(|| NodeGate::Tenant(tenant.clone()))
+    }
+
+    fn of_handler(&self, handler: &HandlerName) -> [Option<NodeGate>; 2] {
+        let own = self.has_limits(handler).then(|| NodeGate::Handler(handler.clone()));
+        [own, self.needs_thread(handler).then_some(NodeGate::Threads)]
+    }
+
+    /// Returns the blocking handlers.
+    pub fn blocking(&self) -> &[HandlerName] {
+        &self.sharing.blocking
+    }
+
+    /// Whether the handler is a blocking one.
+    pub fn needs_thread(&self, handler: &HandlerName) -> bool {
+        self.sharing.blocking.contains(handler)
+    }
+
     /// Whether any tenant, handler or queue has limits.
     pub fn has_any_limits(&self) -> bool {
-        let Sharing { tenants, handlers, queues } = &self.sharing;
+        let Sharing { tenants, handlers, queues, .. } = &self.sharing;
         let of_tenants = tenants.named.values().chain([&tenants.others]).map(TenantOptions::limits);
         of_tenants.chain(handlers.values().copied()).any(|limits| limits.any())
             || !queues.is_empty()
@@ -127,14 +226,62 @@ impl NodeGates {
         self.sharing.tenants.of(tenant).limits().any()
     }
 
+    /// Whether the queue's slots are capped.
+    pub fn is_capped(&self, queue: Option<&QueueName>) -> bool {
+        !self.sharing.queues.is_empty() && self.sharing.queues.contains_key(&queue.cloned())
+    }
+
     /// Whether the tenant has a concurrency limit.
     pub fn has_concurrency_limit(&self, tenant: &Tenant) -> bool {
         self.sharing.tenants.of(tenant).limits().concurrency.is_some()
     }
 
+    /// Returns the concurrency limit of a handler.
+    pub fn concurrency_of(&self, handler: &HandlerName) -> Option<u32> {
+        self.sharing.handlers.get(handler)?.concurrency
+    }
+
+    /// Returns the tenant's concurrency limit if the tenant has reached it.
+    pub fn reached_concurrency(&self, tenant: &Tenant) -> Option<u32> {
+        let gate = self.of_tenant(tenant)?;
+        let inside = self.table.gates.get(&gate)?.inside;
+        self.limits(&gate).concurrency.filter(|most| inside >= *most)
+    }
+
+    /// Whether the gate admits no job now.
+    pub fn is_closed(&self, gate: &NodeGate) -> bool {
+        self.table.closed.contains(gate)
+    }
+
+    fn is_any_closed(&self, gates: &dyn Fn() -> [Option<NodeGate>; 2]) -> bool {
+        !self.table.closed.is_empty() && gates().iter().flatten().any(|it| self.is_closed(it))
+    }
+
     /// Whether the tenant is below its limits, and not deferred.
     pub fn is_open_to(&self, tenant: &Tenant) -> bool {
-        !self.tenants.closed.contains(tenant) && !self.deferred.contains_key(tenant)
+        !self.is_any_closed(&|| [self.of_tenant(tenant), None])
+            && !self.deferred.contains_key(tenant)
+    }
+
+    /// Whether the handler is below its limits, and has a thread if it needs one.
+    pub fn is_open_for(&self, handler: &HandlerName) -> bool {
+        !self.is_any_closed(&|| self.of_handler(handler))
+    }
+
+    /// Whether the queue is below its cap.
+    pub fn is_open_in(&self, queue: Option<&QueueName>) -> bool {
+        !self.is_any_closed(&|| [Some(NodeGate::Queue(queue.cloned())), None])
+    }
+
+    /// Returns `true` if a job of this tenant and handler is allowed to start.
+    pub fn is_open(&self, tenant: &Tenant, handler: &HandlerName) -> bool {
+        self.is_open_to(tenant) && self.is_open_for(handler)
+    }
+
+    /// Whether any gate that tenants share is closed.
+    pub fn is_any_shared_closed(&self) -> bool {
+        // The gates of tenants sort first.
+        self.table.closed.last().is_some_and(|gate| !matches!(gate, NodeGate::Tenant(_)))
     }
 
     /// Defers a tenant, or ends its deferral.
@@ -147,179 +294,148 @@ impl NodeGates {
         } else {
             self.resumed = self.resumed.max(self.deferred.swap_remove(tenant).flatten());
         }
-        self.tenants.toggled.push(tenant.clone());
-    }
-
-    /// Whether the handler is below its limits.
-    pub fn is_open_for(&self, handler: &HandlerName) -> bool {
-        !self.handlers.closed.contains(handler)
-    }
-
-    /// Whether any handler or queue is at its limit. Tenants share these limits.
-    pub fn is_any_shared_closed(&self) -> bool {
-        !self.handlers.closed.is_empty() || !self.queues.closed.is_empty()
+        self.table.toggled.push(tenant.clone());
     }
 
     /// Whether the store may hold jobs of the tenant that are waiting for its gate to open.
     pub fn is_awaited(&self, tenant: &Tenant) -> bool {
-        self.tenants.gates.get(tenant).is_some_and(|gate| gate.awaited.is_some())
+        let gate = self.of_tenant(tenant).and_then(|gate| self.table.gates.get(&gate));
+        gate.is_some_and(|gate| gate.awaited.is_some())
             || self.deferred.get(tenant).is_some_and(Option::is_some)
     }
 
-    /// Returns `true` if a job of this tenant and handler is allowed to start.
-    pub fn is_open(&self, tenant: &Tenant, handler: &HandlerName) -> bool {
-        self.is_open_to(tenant) && self.is_open_for(handler)
-    }
-
-    /// Records that a job starts.
+    /// Records that a job of this tenant and handler starts.
     pub fn enter(&mut self, now: Instant, tenant: &Tenant, handler: &HandlerName) {
-        let [of_tenant, of_handler] = self.limits(tenant, handler);
-        self.tenants.change(now, tenant, of_tenant, |gate| gate.enter(now, of_tenant.rate));
-        self.handlers.change(now, handler, of_handler, |gate| gate.enter(now, of_handler.rate));
+        let [own, threads] = self.of_handler(handler);
+        for gate in [self.of_tenant(tenant), own, threads].iter().flatten() {
+            let limits = self.limits(gate);
+            self.table.change(now, gate, limits, &mut |gate| gate.enter(now, limits.rate));
+        }
     }
 
     /// Records that a started job has finished or was released.
     pub fn leave(&mut self, now: Instant, tenant: &Tenant, handler: &HandlerName) {
-        let [of_tenant, of_handler] = self.limits(tenant, handler);
-        self.tenants.change(now, tenant, of_tenant, Gate::leave);
-        self.handlers.change(now, handler, of_handler, Gate::leave);
+        let [own, threads] = self.of_handler(handler);
+        for gate in [self.of_tenant(tenant), own, threads].iter().flatten() {
+            self.change(now, gate, &mut Gate::leave);
+        }
     }
 
-    /// Records that a job of this priority waits in the store. Returns `true` if a closed gate
-    /// blocks the job. In that case, [`Self::take_awaited`] reports the priority once the gate
-    /// opens.
-    pub fn await_opening(&mut self, tenant: &Tenant, handler: &HandlerName, priority: i16) -> bool {
-        // Mark every closed gate, so that the last one to open still reports the job.
-        let by_tenant = self.tenants.await_opening(tenant, priority);
-        let deferred = self.deferred.get_mut(tenant);
-        let is_deferred = deferred.is_some();
-        if let Some(awaited) = deferred {
-            *awaited = Some(priority).max(*awaited);
+    /// Like [`enter`](Self::enter), for the job's queue. A chunk of jobs enters it once.
+    pub fn enter_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
+        self.change(now, &NodeGate::Queue(queue.cloned()), &mut |gate| gate.enter(now, None));
+    }
+
+    /// Like [`leave`](Self::leave), for the job's queue.
+    pub fn leave_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
+        self.change(now, &NodeGate::Queue(queue.cloned()), &mut Gate::leave);
+    }
+
+    /// Records for how long a job that is about to [leave](Self::leave) has run. A blocking job that
+    /// never ran has waited too long for a thread, so no further ones are admitted early.
+    pub fn observe(&mut self, handler: &HandlerName, ran: Option<Duration>) {
+        if self.needs_thread(handler) {
+            self.thread_time = ran.map(|ran| self.thread_time.map_or(ran, |it| ewma(it, ran)));
         }
-        self.handlers.await_opening(handler, priority) || by_tenant || is_deferred
+    }
+
+    /// Sets the number of threads that still run a handler although its job has left.
+    pub fn set_abandoned_threads(&mut self, now: Instant, threads: usize) {
+        self.abandoned_threads = u32::try_from(threads).unwrap_or(u32::MAX);
+        self.change(now, &NodeGate::Threads, &mut |_| ());
+    }
+
+    fn change(&mut self, now: Instant, gate: &NodeGate, change: &mut dyn FnMut(&mut Gate)) {
+        let limits = self.limits(gate);
+        self.table.change(now, gate, limits, change);
+    }
+
+    /// Records that a job waits in the store. Returns `true` if a closed gate blocks the job. In that
+    /// case, [`Self::take_awaited`] reports its priority once the gate opens.
+    pub fn await_opening(&mut self, job: &JobSpec) -> bool {
+        // Mark every closed gate, so that the last one to open still reports the job.
+        let closed: Vec<NodeGate> = self.closed(job).collect();
+        for gate in &closed {
+            if let Some(gate) = self.table.gates.get_mut(gate) {
+                gate.awaited = gate.awaited.max(Some(job.priority));
+            }
+        }
+        let Some(awaited) = self.deferred.get_mut(&job.tenant) else { return !closed.is_empty() };
+        *awaited = Some(job.priority).max(*awaited);
+        true
     }
 
     /// Returns the first limit or deferral that keeps a job from starting.
     pub fn obstacle(&self, job: &JobSpec) -> Option<Obstacle> {
-        let closed = [
-            (self.tenants.closed.contains(&job.tenant), Obstacle::TenantLimit),
-            (!self.is_open_for(&job.handler), Obstacle::HandlerLimit),
-            (!self.is_open_in(job.terms.queue.as_ref()), Obstacle::QueueCap),
-            (self.deferred.contains_key(&job.tenant), Obstacle::OtherTenants),
-        ];
-        closed.into_iter().find_map(|(is_closed, obstacle)| is_closed.then_some(obstacle))
+        let closed = if self.table.closed.is_empty() { None } else { self.closed(job).next() };
+        let deferred = || self.deferred.contains_key(&job.tenant).then_some(Obstacle::OtherTenants);
+        closed.map(|gate| gate.obstacle()).or_else(deferred)
     }
 
-    /// Lists all closed gates and deferred tenants.
-    pub fn exclusions(&self) -> impl Iterator<Item = Exclusion> {
-        let tenant = |of: &Tenant, obstacle| (ExcludedJobs::Tenant(of.clone()), obstacle);
-        let handler =
-            |of: &HandlerName| (ExcludedJobs::Handler(of.clone()), Obstacle::HandlerLimit);
-        let queue = |of: &Option<QueueName>| (ExcludedJobs::Queue(of.clone()), Obstacle::QueueCap);
-        (self.tenants.closed.iter().map(move |of| tenant(of, Obstacle::TenantLimit)))
-            .chain(self.handlers.closed.iter().map(handler))
-            .chain(self.queues.closed.iter().map(queue))
-            .chain(self.deferred.keys().map(move |of| tenant(of, Obstacle::OtherTenants)))
+    /// Lists the deferred tenants, and the jobs at all closed gates other than `except`.
+    pub fn exclusions(&self, except: &[NodeGate]) -> Vec<Exclusion> {
+        let mut list = Vec::new();
+        for gate in self.table.closed.iter().filter(|gate| !except.contains(gate)) {
+            let mut add = |jobs| list.push((jobs, gate.obstacle()));
+            match gate.clone() {
+                NodeGate::Tenant(tenant) => add(ExcludedJobs::Tenant(tenant)),
+                NodeGate::Handler(handler) => add(ExcludedJobs::Handler(handler)),
+                NodeGate::Queue(queue) => add(ExcludedJobs::Queue(queue)),
+                NodeGate::Threads => {
+                    self.sharing.blocking.iter().cloned().map(ExcludedJobs::Handler).for_each(add);
+                }
+            }
+        }
+        let deferred = self.deferred.keys().cloned().map(ExcludedJobs::Tenant);
+        list.extend(deferred.map(|jobs| (jobs, Obstacle::OtherTenants)));
+        list
     }
 
     /// Records that a claim is about to skip the [exclusions](Self::exclusions). After that claim,
-    /// the store may hold waiting jobs for any exclusion. Returns a claim filter in which only the
-    /// tenants' weights are set.
+    /// the store may hold waiting jobs for any exclusion. Returns the [weights](Self::weights).
     pub fn begin_claim(&mut self) -> ClaimFilter {
-        self.tenants.await_all();
-        self.handlers.await_all();
-        self.queues.await_all();
+        for gate in &self.table.closed {
+            if let Some(gate) = self.table.gates.get_mut(gate) {
+                gate.awaited.get_or_insert(i16::MIN);
+            }
+        }
         self.deferred.values_mut().for_each(|awaited| _ = awaited.get_or_insert(i16::MIN));
-        ClaimFilter { options: self.options.clone(), ..ClaimFilter::default() }
+        self.weights()
     }
 
     /// Returns and clears the highest priority of the stored jobs whose gates have opened since the
     /// last call. `i16::MIN` means that the priority is unknown.
     pub fn take_awaited(&mut self, now: Instant) -> Option<i16> {
-        let Self { sharing, tenants, handlers, queues, .. } = self;
-        let by_queues = queues.take_awaited(now, |queue| cap(sharing, queue.as_ref()));
-        let by_tenants = tenants.take_awaited(now, |tenant| sharing.tenants.of(tenant).limits());
-        let of_handler = |name: &HandlerName| sharing.handlers.get(name).copied();
-        let by_handlers = handlers.take_awaited(now, |name| of_handler(name).unwrap_or_default());
-        by_tenants.max(by_handlers).max(by_queues).max(self.resumed.take())
+        let mut highest = self.resumed.take();
+        for gate in std::mem::take(&mut self.table.opened) {
+            // A gate that has closed again is reported when it next opens.
+            if !self.is_closed(&gate) {
+                self.change(now, &gate, &mut |gate| highest = highest.max(gate.awaited.take()));
+            }
+        }
+        highest
     }
 
     /// Takes the tenants whose gates have opened or closed since the last call. The list may
     /// contain duplicates, and gates that have changed back.
     pub fn take_toggled(&mut self) -> Vec<Tenant> {
-        self.handlers.toggled.clear();
-        self.queues.toggled.clear();
-        std::mem::take(&mut self.tenants.toggled)
+        std::mem::take(&mut self.table.toggled)
     }
 
     /// Opens the gates whose token buckets have refilled.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let Self { sharing, tenants, handlers, .. } = self;
-        tenants.handle_timeout(now, |tenant| sharing.tenants.of(tenant).limits());
-        let of_handler = |name: &HandlerName| sharing.handlers.get(name).copied();
-        handlers.handle_timeout(now, |name| of_handler(name).unwrap_or_default());
+        while let Some(gate) = self.table.next_due(now) {
+            self.change(now, &gate, &mut |_| ());
+        }
     }
 
     /// Returns the next time at which an empty token bucket gains a token.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let first = [self.tenants.opening.first().map(|(at, _)| *at)];
-        first.into_iter().chain([self.handlers.opening.first().map(|(at, _)| *at)]).flatten().min()
-    }
-
-    fn limits(&self, tenant: &Tenant, handler: &HandlerName) -> [Limits; 2] {
-        let of_handler = self.sharing.handlers.get(handler).copied();
-        [self.sharing.tenants.of(tenant).limits(), of_handler.unwrap_or_default()]
+        self.table.opening.first().map(|(at, _)| *at)
     }
 }
 
-/// The gates of queues. `None` is the default queue.
-impl NodeGates {
-    /// Whether the queue's slots are capped.
-    pub fn is_capped(&self, queue: Option<&QueueName>) -> bool {
-        cap(&self.sharing, queue).any()
-    }
-
-    /// Whether the queue is below its cap.
-    pub fn is_open_in(&self, queue: Option<&QueueName>) -> bool {
-        self.queues.closed.is_empty() || !self.queues.closed.contains(&queue.cloned())
-    }
-
-    /// Like [`enter`](Self::enter), for the job's queue.
-    pub fn enter_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
-        let cap = cap(&self.sharing, queue);
-        self.queues.change(now, &queue.cloned(), cap, |gate| gate.enter(now, None));
-    }
-
-    /// Like [`leave`](Self::leave), for the job's queue.
-    pub fn leave_queue(&mut self, now: Instant, queue: Option<&QueueName>) {
-        self.queues.change(now, &queue.cloned(), cap(&self.sharing, queue), Gate::leave);
-    }
-
-    /// Like [`await_opening`](Self::await_opening), for the job's queue.
-    pub fn await_queue(&mut self, queue: Option<&QueueName>, priority: i16) -> bool {
-        self.queues.await_opening(&queue.cloned(), priority)
-    }
-}
-
-/// The concurrency limits, which also limit the size of a chunk.
-impl NodeGates {
-    /// Returns the concurrency limit of a handler.
-    pub fn concurrency_of(&self, handler: &HandlerName) -> Option<u32> {
-        self.sharing.handlers.get(handler)?.concurrency
-    }
-
-    /// Returns the tenant's concurrency limit if the tenant has reached it.
-    pub fn reached_concurrency(&self, tenant: &Tenant) -> Option<u32> {
-        let inside = self.tenants.gates.get(tenant)?.inside;
-        self.sharing.tenants.of(tenant).limits().concurrency.filter(|most| inside >= *most)
-    }
-}
-
-fn cap(sharing: &Sharing, queue: Option<&QueueName>) -> Limits {
-    Limits { concurrency: sharing.queues.get(&queue.cloned()).copied(), ..Limits::default() }
-}
-
-/// The gate of one tenant, handler or queue.
+/// The state of a [`NodeGate`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Gate {
     /// The number of jobs in progress.
@@ -329,9 +445,9 @@ struct Gate {
     full_at: u128,
     /// The highest priority of the jobs that wait in the store for this gate to open.
     awaited: Option<i16>,
-    /// The gate's sort key in [`GatesOf::opening`].
+    /// The gate's sort key in [`GateTable::opening`].
     opens_at: Option<Instant>,
-    /// The gate's sort key in [`GatesOf::filling`].
+    /// The gate's sort key in [`GateTable::filling`].
     drop_at: Option<Instant>,
 }
 
@@ -361,37 +477,30 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
     Instant::from_micros(u64::try_from(at).unwrap_or(u64::MAX))
 }
 
-/// The gates of all tenants, all handlers or all queues.
-#[derive(Clone, Debug)]
-struct GatesOf<K> {
-    gates: IndexMap<K, Gate>,
-    closed: BTreeSet<K>,
+/// The gates that are not in their initial state.
+#[derive(Clone, Debug, Default)]
+struct GateTable {
+    gates: IndexMap<NodeGate, Gate>,
+    closed: BTreeSet<NodeGate>,
     /// The gates with an empty bucket, ordered by the time of their next token.
-    opening: BTreeSet<(Instant, K)>,
+    opening: BTreeSet<(Instant, NodeGate)>,
     /// The open, idle gates, ordered by when their bucket is full and they can be dropped.
-    filling: BTreeSet<(Instant, K)>,
-    /// The gates that have opened or closed.
-    toggled: Vec<K>,
+    filling: BTreeSet<(Instant, NodeGate)>,
+    /// The tenants whose gates have opened or closed.
+    toggled: Vec<Tenant>,
     /// The gates that have opened while jobs waited for them.
-    opened: Vec<K>,
+    opened: Vec<NodeGate>,
 }
 
-impl<K> Default for GatesOf<K> {
-    fn default() -> Self {
-        Self {
-            gates: IndexMap::new(),
-            closed: BTreeSet::new(),
-            opening: BTreeSet::new(),
-            filling: BTreeSet::new(),
-            toggled: Vec::new(),
-            opened: Vec::new(),
-        }
-    }
-}
-
-impl<K: Ord + Hash + Clone> GatesOf<K> {
+impl GateTable {
     /// Applies `change` to a gate, and then opens, closes or drops the gate as needed.
-    fn change(&mut self, now: Instant, key: &K, limits: Limits, change: impl FnOnce(&mut Gate)) {
+    fn change(
+        &mut self,
+        now: Instant,
+        key: &NodeGate,
+        limits: Limits,
+        change: &mut dyn FnMut(&mut Gate),
+    ) {
         if !limits.any() {
             return;
         }
@@ -406,7 +515,7 @@ impl<K: Ord + Hash + Clone> GatesOf<K> {
         if is_empty {
             gate.opens_at = Some(refilled_at);
             self.opening.insert((refilled_at, key.clone()));
-        } else if gate.inside == 0 && gate.awaited.is_none() {
+        } else if gate.inside == 0 && gate.awaited.is_none() && !is_full {
             if drop_at <= now {
                 return;
             }
@@ -419,7 +528,7 @@ impl<K: Ord + Hash + Clone> GatesOf<K> {
         }
     }
 
-    fn clear_deadlines(&mut self, key: &K, gate: &mut Gate) {
+    fn clear_deadlines(&mut self, key: &NodeGate, gate: &mut Gate) {
         if let Some(at) = gate.opens_at.take() {
             self.opening.remove(&(at, key.clone()));
         }
@@ -428,24 +537,28 @@ impl<K: Ord + Hash + Clone> GatesOf<K> {
         }
     }
 
-    fn set_closed(&mut self, key: &K, is_closed: bool, is_awaited: bool) {
+    fn set_closed(&mut self, key: &NodeGate, is_closed: bool, is_awaited: bool) {
         let has_moved = match is_closed {
             true => self.closed.insert(key.clone()),
             false => self.closed.remove(key),
         };
         if has_moved {
-            self.toggled.push(key.clone());
+            if let NodeGate::Tenant(tenant) = key {
+                self.toggled.push(tenant.clone());
+            }
             if !is_closed && is_awaited {
                 self.opened.push(key.clone());
             }
         }
     }
 
-    /// Evicts the idle gate whose bucket refills first. A closed gate is evicted only if there is
-    /// no open, idle gate.
+    /// Evicts the idle tenant whose bucket refills first. A closed gate is evicted only if there is
+    /// no open, idle one.
     fn evict_one(&mut self) {
-        let is_idle = |(_, key): &&(Instant, K)| self.gates[key].inside == 0;
-        let next = self.filling.first().or_else(|| self.opening.iter().find(is_idle));
+        let is_idle = |(_, key): &&(Instant, NodeGate)| {
+            matches!(key, NodeGate::Tenant(_)) && self.gates[key].inside == 0
+        };
+        let next = self.filling.iter().chain(&self.opening).find(is_idle);
         let Some((_, key)) = next.cloned() else { return };
         let Some(mut gate) = self.gates.swap_remove(&key) else { return };
         self.clear_deadlines(&key, &mut gate);
@@ -455,42 +568,10 @@ impl<K: Ord + Hash + Clone> GatesOf<K> {
         }
     }
 
-    fn handle_timeout(&mut self, now: Instant, limits: impl Fn(&K) -> Limits) {
-        while let Some((_, key)) = self.opening.first().filter(|(at, _)| *at <= now).cloned() {
-            self.change(now, &key, limits(&key), |_| ());
-        }
-        while let Some((_, key)) = self.filling.first().filter(|(at, _)| *at <= now).cloned() {
-            self.change(now, &key, limits(&key), |_| ());
-        }
-    }
-
-    fn await_opening(&mut self, key: &K, priority: i16) -> bool {
-        let is_closed = self.closed.contains(key);
-        if let Some(gate) = self.gates.get_mut(key).filter(|_| is_closed) {
-            gate.awaited = gate.awaited.max(Some(priority));
-        }
-        is_closed
-    }
-
-    fn await_all(&mut self) {
-        for key in &self.closed {
-            if let Some(gate) = self.gates.get_mut(key) {
-                gate.awaited = gate.awaited.or(Some(i16::MIN));
-            }
-        }
-    }
-
-    fn take_awaited(&mut self, now: Instant, limits: impl Fn(&K) -> Limits) -> Option<i16> {
-        let mut highest = None;
-        for key in std::mem::take(&mut self.opened) {
-            // A gate that has closed again is reported when it next opens.
-            if !self.closed.contains(&key) {
-                self.change(now, &key, limits(&key), |gate| {
-                    highest = highest.max(gate.awaited.take());
-                });
-            }
-        }
-        highest
+    /// Returns a gate that has to be opened or dropped by now.
+    fn next_due(&self, now: Instant) -> Option<NodeGate> {
+        let mut firsts = self.opening.first().into_iter().chain(self.filling.first());
+        firsts.find(|(at, _)| *at <= now).map(|(_, gate)| gate.clone())
     }
 }
 
@@ -571,8 +652,14 @@ mod tests {
             (ExcludedJobs::Tenant(a.clone()), Obstacle::TenantLimit),
             (ExcludedJobs::Handler(one.clone()), Obstacle::HandlerLimit),
         ];
-        assert!(it.await_opening(&tenant(1), &one, 5) && !it.await_opening(&tenant(1), &any, 9));
-        assert_eq!(it.exclusions().collect::<Vec<_>>(), closed);
+        let job = |handler: &HandlerName, priority| JobSpec {
+            tenant: tenant(1),
+            handler: handler.clone(),
+            priority,
+            ..crate::dispatch::deque::fixtures::spec(1)
+        };
+        assert!(it.await_opening(&job(&one, 5)) && !it.await_opening(&job(&any, 9)));
+        assert_eq!(it.exclusions(&[]), closed);
         it.begin_claim();
         it.leave(at_ms(1), &a, &one);
         it.enter(at_ms(1), &a, &any);
@@ -580,7 +667,25 @@ mod tests {
         assert_eq!(it.take_awaited(at_ms(1)), None);
         it.leave(at_ms(2), &a, &any);
         assert_eq!(it.take_awaited(at_ms(2)), Some(i16::MIN), "a claim has left it out");
-        assert_eq!((it.exclusions().count(), it.tenants.gates.len()), (0, 0));
+        assert_eq!((it.exclusions(&[]).len(), it.table.gates.len()), (0, 0));
+    }
+
+    #[test]
+    fn abandoned_threads_close_the_gate_of_blocking_handlers() {
+        let (a, blocking) = (tenant(0), handler("blocking"));
+        let sharing =
+            Sharing { blocking: vec![blocking.clone()], threads: 2, ..Sharing::default() };
+        let mut it = NodeGates::new(sharing);
+        it.enter(at_ms(0), &a, &blocking);
+        assert!(it.is_open_for(&blocking));
+        it.set_abandoned_threads(at_ms(1), 2);
+        it.leave(at_ms(1), &a, &blocking);
+        it.handle_timeout(at_ms(9_000));
+        assert_eq!(it.exclusions(&[]), [(ExcludedJobs::Handler(blocking), Obstacle::NoThread)]);
+        assert!(it.is_open(&a, &handler("any")));
+        it.begin_claim();
+        it.set_abandoned_threads(at_ms(9_000), 1);
+        assert_eq!((it.take_awaited(at_ms(9_000)), it.exclusions(&[])), (Some(i16::MIN), vec![]));
     }
 
     #[test]
@@ -593,12 +698,12 @@ mod tests {
             it.enter(at_ms(0), &tenant(n), &any);
             it.leave(at_ms(0), &tenant(n), &any);
         }
-        assert_eq!(it.tenants.gates.len(), GATES_MAX);
+        assert_eq!(it.table.gates.len(), GATES_MAX);
         assert!(!it.is_open_to(&flood));
         (0..2).for_each(|_| it.leave(at_ms(9_000), &flood, &any));
         it.handle_timeout(at_ms(9_000));
-        assert_eq!((it.tenants.gates.len(), it.tenants.filling.len()), (0, 0));
-        assert_eq!((it.tenants.opening.len(), it.tenants.closed.len()), (0, 0));
+        assert_eq!((it.table.gates.len(), it.table.filling.len()), (0, 0));
+        assert_eq!((it.table.opening.len(), it.table.closed.len()), (0, 0));
     }
 
     /// A reference token bucket, which counts fractions of a token in integers.

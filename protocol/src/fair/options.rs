@@ -265,6 +265,10 @@ pub struct Sharing {
     pub handlers: BTreeMap<HandlerName, Limits>,
     /// The number of slots that each capped queue may use. `None` is the default queue.
     pub queues: BTreeMap<Option<QueueName>, u32>,
+    /// The blocking handlers, whose jobs need one of the `threads`.
+    pub blocking: Vec<HandlerName>,
+    /// The number of threads for blocking handlers.
+    pub threads: u32,
 }
 
 /// The options of every tenant.

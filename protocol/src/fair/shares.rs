@@ -100,6 +100,8 @@ struct SlotAccount {
     duration: Option<Duration>,
     running: usize,
     is_queued: bool,
+    /// Whether all of the tenant's jobs in the deque are at gates, so that they may not use its share.
+    is_gated: bool,
     /// Whether the tenant has had jobs in the deque ever since its last job started.
     has_backlog: bool,
     /// The priority of the tenant's further jobs, if the store is likely to hold any.
@@ -161,7 +163,7 @@ impl SlotAccount {
     /// that lags most. Subtracting `unused_seen` keeps the key valid while more time goes unused.
     fn awaited_at(&self) -> Option<i128> {
         let at = self.position.cast_signed() - (self.lag + self.unused_seen).cast_signed();
-        (self.stored.is_some() && !self.is_queued).then_some(at)
+        (self.stored.is_some() && (!self.is_queued || self.is_gated)).then_some(at)
     }
 
     fn busy_weight(&self) -> usize {
@@ -257,6 +259,13 @@ impl Shares {
     /// Notes that a tenant's last job has left the deque.
     pub fn emptied(&mut self, tenant: &Tenant) {
         self.update(tenant, |account| (account.is_queued, account.has_backlog) = (false, false));
+    }
+
+    /// Sets whether all of the tenant's jobs in the deque are at gates that tenants share.
+    pub fn set_gated(&mut self, tenant: &Tenant, is_gated: bool) {
+        if self.accounts.get(tenant).is_some_and(|account| account.is_gated != is_gated) {
+            self.update(tenant, |account| account.is_gated = is_gated);
+        }
     }
 
     /// Assigns a position to an arriving tenant. A tenant whose jobs were waiting in the store
@@ -382,6 +391,26 @@ impl Shares {
     /// Whether the store is likely to hold further jobs of the tenant.
     pub fn has_stored(&self, tenant: &Tenant) -> bool {
         self.index.stored.contains(tenant)
+    }
+
+    /// Iterates over the tenants that [have stored jobs](Self::has_stored).
+    pub fn stored(&self) -> impl Iterator<Item = &Tenant> {
+        self.index.stored.iter()
+    }
+
+    /// Whether the store is likely to hold jobs of the tenant with at least this priority.
+    pub fn has_stored_from(&self, tenant: &Tenant, priority: i16) -> bool {
+        self.has_stored(tenant) && self.accounts[tenant].stored >= Some(priority)
+    }
+
+    /// Whether the tenant has been [admitted](Self::admit), and not forgotten since.
+    pub fn has_account(&self, tenant: &Tenant) -> bool {
+        self.accounts.contains_key(tenant)
+    }
+
+    /// Returns the typical duration of the tenant's jobs, once one has finished.
+    pub fn duration(&self, tenant: &Tenant) -> Option<Duration> {
+        self.accounts.get(tenant)?.duration
     }
 
     /// Whether another job of the tenant would take a slot that is kept for others.

@@ -39,6 +39,8 @@ pub enum Obstacle {
     LastRetry,
     /// The job's handler takes a transaction, and the node cannot open a connection for it.
     NoConnection,
+    /// The job's handler is a blocking one, and all threads for such handlers are busy.
+    NoThread,
 }
 
 impl Obstacle {
@@ -76,6 +78,7 @@ impl fmt::Display for Obstacle {
             Self::OtherTenants => "keeps its next slot for another tenant",
             Self::LastRetry => "leaves the last attempt of such a job to another node",
             Self::NoConnection => "has no database connection for the handler's transaction",
+            Self::NoThread => "has no free thread for blocking handlers",
         })
     }
 }

@@ -8,6 +8,13 @@ use crate::bounds::JOBS_AHEAD_MAX;
 /// times the default capacity of the deque.
 pub const CLAIM_MAX: usize = 1_024;
 
+/// The size of its jobs' arguments at which a claim takes no more jobs.
+pub const CLAIM_BYTES_MAX: usize = 8 << 20;
+
+/// The size of the deleted jobs, with their journals and output, at which a SQLite transaction
+/// leaves the rest of a deletion to the next one. Other writers wait for that transaction.
+pub const DELETE_BYTES_MAX: usize = 16 << 20;
+
 /// The maximum number of scheduled and failed jobs that one claim moves to the queued state,
 /// earliest due time first. It is at least [`CLAIM_MAX`], so that a claim never misses a due job.
 pub const PROMOTE_MAX: usize = CLAIM_MAX;

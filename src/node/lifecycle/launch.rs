@@ -183,7 +183,7 @@ pub(crate) async fn start_actors(
     let pool = BlockingPool::new(config.blocking_threads, metrics.tenants.clone());
     let threads = Threads { pool, tenants: tenants.clone() };
     let blocking = std::mem::take(&mut program.blocking).into_iter();
-    program.handlers.add_blocking(blocking.map(|register| register(threads.clone())))?;
+    let blocking = program.handlers.add_blocking(blocking.map(|it| it(threads.clone())))?;
     #[cfg(feature = "postgres-no-provider")]
     if let Some(transactions) = config.store.transactions()? {
         program.data.insert(TypeId::of::<Transactions>(), Arc::new(transactions));
@@ -204,6 +204,8 @@ pub(crate) async fn start_actors(
         tenants: (*tenants).clone(),
         handlers: limits,
         queues: checked.queue_slots.clone(),
+        blocking: blocking.iter().filter_map(|name| name.parse().ok()).collect(),
+        threads: u32::try_from(config.blocking_threads).unwrap_or(u32::MAX),
     };
     let mut extensions = Extensions::new(std::mem::take(&mut program.data));
     system::on_system_arbiter().await?;
@@ -352,6 +354,7 @@ pub(crate) async fn start_actors(
         codecs: codecs.clone(),
         setup: JobSetup {
             slots: config.slots,
+            threads: config.blocking_threads,
             stealing: config.stealing,
             steal,
             handlers: handlers.clone(),

@@ -144,7 +144,8 @@ impl Registrations {
     pub(crate) fn add_blocking(
         &mut self,
         blocking: impl Iterator<Item = HandlerRegistration>,
-    ) -> Result<(), StartError> {
+    ) -> Result<Vec<String>, StartError> {
+        let mut names = Vec::new();
         for job in blocking {
             #[cfg(feature = "postgres-no-provider")]
             if job.needs.contains(&crate::handlers::context::TRANSACTIONS) {
@@ -154,9 +155,10 @@ impl Registrations {
                 let problem = "a blocking handler cannot take a FlowContext; make it async, and register it with .job(..)";
                 return Err(StartError::Registration { name: job.name, problem: problem.into() });
             }
+            names.push(job.name.clone());
             self.here.push(job);
         }
-        Ok(())
+        Ok(names)
     }
 
     /// Validates the registrations against the node's `slots` and shared `data`, and moves them out

@@ -56,6 +56,9 @@ pub(super) trait PendingRequest: Send {
     fn fail(&mut self, error: StoreError);
     /// Sends the saved reply.
     fn reply(self: Box<Self>);
+    /// Returns `true` if the committed transaction did only a part of the request, and prepares the
+    /// rest for another one.
+    fn continues(&mut self) -> bool;
 }
 
 /// The requests of one transaction.
@@ -117,6 +120,8 @@ pub(super) struct Tx<'a> {
     pub(super) queues: &'a RefCell<QueueCache>,
     last_start: &'a Cell<i64>,
     pub(super) has_shrunk: &'a Cell<bool>,
+    /// The size of the jobs that the current request has deleted.
+    pub(super) deleted_bytes: &'a Cell<usize>,
     notices: Option<&'a mpsc::Sender<Notice>>,
 }
 
@@ -370,6 +375,7 @@ impl Database {
                 queues: &self.queues,
                 last_start: &self.last_start,
                 has_shrunk: &self.has_shrunk,
+                deleted_bytes: &Cell::default(),
                 notices: self.notices.as_ref(),
             };
             tx.forget_node_seqs();

@@ -38,7 +38,8 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
+use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input, Precedence};
+use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::fair_queue::Account;
 
 use self::database::{Database, PendingRequest};
@@ -195,7 +196,15 @@ impl SqliteStore {
         let Some(database) = &self.database else { return };
         if !writes.is_empty() {
             database.write(&mut writes);
-            writes.into_iter().for_each(PendingRequest::reply);
+            for mut request in writes {
+                if request.continues() {
+                    let (precedence, units) = (Precedence::Write, PRUNE_MAX);
+                    let rest = Input::Arrived { precedence, units, account: None, request };
+                    lock(&self.batcher).handle(Clock.coarse(), rest);
+                } else {
+                    request.reply();
+                }
+            }
         }
         if !reads.is_empty() {
             database.read(&mut reads);
@@ -283,6 +292,8 @@ impl Handler<AdmitInbox> for SqliteStore {
     fn handle(&mut self, _: AdmitInbox, ctx: &mut Self::Context) {
         self.is_admission_scheduled = false;
         self.admit();
+        // The rest of a deletion may have been queued.
+        self.input(Input::Arriving, ctx);
         self.schedule_admission(ctx);
     }
 }

@@ -2,6 +2,7 @@
 
 use meshwork_protocol::id::Owner;
 pub(super) use meshwork_protocol::store::batch::Precedence;
+use meshwork_protocol::store::bounds::DELETE_BYTES_MAX;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 
 use super::database::{Database, PendingRequest, Tx};
@@ -29,6 +30,12 @@ pub(super) trait Operation: Request {
         None
     }
 
+    /// Adds the response of the `earlier` parts of a deletion to that of the last one. Returns `true` if
+    /// executing the request again may delete more.
+    fn add_part(&mut self, _part: &mut Self::Response, _earlier: Option<Self::Response>) -> bool {
+        false
+    }
+
     /// Executes the request. After an error it is rolled back, and may be repeated in another
     /// transaction.
     ///
@@ -52,19 +59,34 @@ where
 pub(super) struct QueuedOperation<O: Operation> {
     operation: O,
     answer: Option<OperationResult<O>>,
+    /// The response of the earlier transactions, if a deletion needs several.
+    earlier: Option<O::Response>,
+    /// Whether the last execution stopped at [`DELETE_BYTES_MAX`].
+    is_partial: bool,
     caller: Option<Caller<O::Response>>,
 }
 
 impl<O: Operation> QueuedOperation<O> {
     pub(super) fn new(operation: O, caller: Option<Caller<O::Response>>) -> Self {
-        Self { operation, answer: None, caller }
+        Self { operation, answer: None, earlier: None, is_partial: false, caller }
     }
 }
 
 impl<O: Operation> PendingRequest for QueuedOperation<O> {
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()> {
+        tx.deleted_bytes.set(0);
         self.answer = Some(self.operation.execute(tx)?);
+        self.is_partial = tx.deleted_bytes.get() >= DELETE_BYTES_MAX;
         Ok(())
+    }
+
+    fn continues(&mut self) -> bool {
+        let Some(Ok(part)) = &mut self.answer else { return false };
+        let continues = self.operation.add_part(part, self.earlier.take()) && self.is_partial;
+        if continues {
+            self.earlier = self.answer.take().and_then(Result::ok);
+        }
+        continues
     }
 
     fn follows_inbox(&self) -> bool {

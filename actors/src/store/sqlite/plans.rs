@@ -34,7 +34,9 @@ use super::jobs::rows::{BY_ID, BY_SEQ};
 use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
-use super::limits::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
+use super::limits::gates::{
+    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, PARKED_AFTER, PARKED_JOBS, WAKES,
+};
 use super::nodes::leases::{CANCELLING, CLAIMS_OF};
 use super::nodes::recovery::{HELD, REQUEUE};
 
@@ -293,6 +295,8 @@ fn inspection_and_poll_queries_scan_only_the_tables_of_nodes_and_handlers() {
         (NAMES, vec![]),
         (WAKES, vec![]),
         (PARKED_JOBS, vec![]),
+        (PARKED_AFTER, vec![]),
+        (LAST_PARKED, vec![]),
         (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),
         (BODY, vec![]),

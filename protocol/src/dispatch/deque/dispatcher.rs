@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `inserts.rs` | whether a new job is inserted as unclaimed, claimed or started |
 //! | `claims.rs` | the size and the conditions of a claim; `polling.rs` has the timing |
+//! | `refills.rs` | which jobs are claimed or released for a closed gate |
 //! | `starts.rs` | when a job goes to the executor |
 //! | `chunks.rs` | when a batch handler's chunk goes to the executor |
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
@@ -23,6 +24,7 @@ mod hosted;
 mod inserts;
 #[cfg(test)]
 mod interleavings;
+mod refills;
 mod releases;
 mod starts;
 mod steals;
@@ -42,6 +44,7 @@ use super::chunk_buffer::ChunkBuffer;
 use super::exclusions::Exclusions;
 use super::insert_time::InsertTime;
 use super::lifelines::Lifelines;
+use super::lines::Refill;
 use super::nudges::Nudges;
 use super::offers::InTransit;
 use super::order::Deque;
@@ -131,6 +134,22 @@ pub struct DequeCounters {
     pub jobs_stolen_out: u64,
 }
 
+#[derive(Debug)]
+enum ClaimPurpose {
+    /// Fills the deque, or fetches a job of a higher priority.
+    Work,
+    /// Reuses the scarce permits that finished jobs of this priority have freed.
+    Successors(i16),
+    Refill(Refill),
+}
+
+impl ClaimPurpose {
+    /// Returns the priority of the jobs whose permits the claim reuses.
+    fn freed(&self) -> Option<i16> {
+        if let Self::Successors(priority) = self { Some(*priority) } else { None }
+    }
+}
+
 /// The claim in flight.
 #[derive(Debug)]
 struct ClaimInFlight {
@@ -142,9 +161,7 @@ struct ClaimInFlight {
     need: usize,
     starts: Option<CreditReservation>,
     trigger: ClaimTrigger,
-    /// Set if the claim is meant to reuse scarce permits that finished jobs have freed. The value
-    /// is the priority of those jobs.
-    freed: Option<i16>,
+    purpose: ClaimPurpose,
     has_exclusions: bool,
     /// Whether the same request records the results of finished jobs.
     has_completions: bool,
@@ -407,7 +424,11 @@ impl Dispatcher {
             self.release_hidden(now);
             self.release_surplus(now);
             if self.claim.is_none() {
+                self.release_excess(now);
                 self.seek_work(now);
+            }
+            if self.claim.is_none() {
+                self.refill(now);
             }
             if self.poller.take_wake(now, &self.roles) {
                 self.wake_peers(Nudge::WAKE);

@@ -20,7 +20,7 @@ mod insert_time;
 mod keyed;
 mod last_retries;
 mod lifelines;
-mod limited_backlogs;
+mod lines;
 mod nudges;
 mod offers;
 mod order;

@@ -15,6 +15,9 @@
 //! 3. Otherwise the tenant's newest owned job runs, or failing that its newest job. This keeps
 //!    per-key caches warm.
 //!
+//! If tenants contend for a gate of that job, the slot goes to the job that is next at the gate
+//! ([`lines`](super::lines)).
+//!
 //! A job that holds a scarce permit of a mesh-wide limit counts as [`PERMIT_HEAD_START`] older than it
 //! is, because the jobs that wait for the limit also wait for this job.
 //!
@@ -36,15 +39,16 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 
-use super::limited_backlogs::LimitedBacklogs;
+use super::lines::{Lines, Refill, RefillCause};
 use super::pause::DequePause;
 use super::tenants::{
     CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
 };
-use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
+use crate::fair::{ClaimFilter, NodeGate, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
+use crate::store::bounds::CLAIM_BYTES_MAX;
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
@@ -53,13 +57,15 @@ use crate::time::Instant;
 /// how long such permit holders can keep overtaking another job.
 const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
+/// The size of the queued jobs' arguments from which the node takes no more jobs.
+const DEQUE_BYTES_MAX: usize = 2 * CLAIM_BYTES_MAX;
+
 /// A job in the deque.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DequeEntry {
     /// The job and its claim.
     pub job: ClaimedJob,
-    /// Whether this node owns the job's routing key. A job without a routing key is owned if this
-    /// node accepted it.
+    /// Whether this node owns the job's routing key. A job without one has no owner.
     pub owned: bool,
     /// When the job arrived on this node. A job that returns from an offer keeps this time.
     pub queued_at: Instant,
@@ -98,9 +104,11 @@ pub struct Deque {
     gates: NodeGates,
     shares: Shares,
     pause: DequePause,
-    /// The priority for a pause that waits for a limit to clear. See [`Self::make_way`].
-    owed_pause: Option<i16>,
-    limited_backlogs: LimitedBacklogs,
+    lines: Lines,
+    /// The priority of a job in the store that may outrank the jobs at a closed gate.
+    outranking: Option<i16>,
+    /// The size of the queued jobs' arguments.
+    bytes: usize,
     /// The tenants that are deferred so that some slots stay free for other tenants.
     crowding: BTreeSet<Tenant>,
     /// The number of consecutive pops that overtook the oldest job.
@@ -125,8 +133,9 @@ impl Deque {
             gates: NodeGates::new(sharing),
             shares: Shares::default(),
             pause: DequePause::default(),
-            owed_pause: None,
-            limited_backlogs: LimitedBacklogs::default(),
+            lines: Lines::default(),
+            outranking: None,
+            bytes: 0,
             crowding: BTreeSet::new(),
             overtaking: 0,
         }
@@ -145,6 +154,11 @@ impl Deque {
     /// Returns `true` if no job is queued.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
+    }
+
+    /// Returns `true` if the queued jobs take so much memory that the node should take no more.
+    pub fn is_heavy(&self) -> bool {
+        self.bytes >= DEQUE_BYTES_MAX
     }
 
     /// Returns the number of jobs that are not pinned.
@@ -216,15 +230,19 @@ impl Deque {
             self.shares.join(tenant, self.gates.weight(tenant))
         };
         self.tenants.insert(tenant, &limited, location, &self.gates, join);
+        self.lines.advance(entry.queued_at, &self.gates);
+        self.lines.push(&entry.job, &self.gates);
+        self.follow_lines(tenant);
+        self.bytes += entry.job.spec.arguments.len();
         self.classes[location.class].insert(sort_key, entry);
     }
 
     pub(super) fn limited(&self, job: &JobSpec) -> Limited {
-        let queue = job.terms.queue.as_ref();
-        Limited {
-            handler: self.gates.has_limits(&job.handler).then(|| job.handler.clone()),
-            queue: self.gates.is_capped(queue).then(|| queue.cloned()),
-        }
+        Limited::of(job, &self.gates)
+    }
+
+    fn entry(&self, at: &DequeLocation) -> &DequeEntry {
+        &self.classes[at.class][&at.sort_key]
     }
 
     /// Removes the next job to run, and counts it as started. Returns `None` if the deque is empty
@@ -238,15 +256,23 @@ impl Deque {
         self.handle_timeout(now);
         let first = self.tenants.oldest(&self.gates)?;
         let (_, of_tenant) = self.tenants.next(&self.gates)?;
-        let overtakes = of_tenant.level(&self.gates)? < first.sort_key.0;
+        let level = of_tenant.level(&self.gates)?;
+        let overtakes = level < first.sort_key.0;
         self.overtaking = if overtakes { self.overtaking.saturating_add(1) } else { 0 };
         let next = if overtakes && self.front_every != 0 && self.overtaking >= self.front_every {
             self.overtaking = 0;
             first
         } else {
-            let oldest = of_tenant.oldest(&self.gates)?;
-            let waited = now.saturating_since(oldest.sort_key.1.0);
-            if waited >= self.front_age_max { oldest } else { of_tenant.hottest(&self.gates)? }
+            let due = |at: &DequeLocation| {
+                let due_for = self.entry(at).job.due_for.as_micros().cast_signed();
+                i128::from(at.sort_key.1.0.as_micros()) - due_for
+            };
+            let oldest = of_tenant.oldest(&self.gates, &due)?;
+            let is_old = now.saturating_since(oldest.sort_key.1.0) >= self.front_age_max;
+            let next = if is_old { oldest } else { of_tenant.hottest(&self.gates)? };
+            let contended = self.lines.contended(now, &self.entry(&next).job.spec, &self.gates);
+            let at_gate = |gate| self.tenants.next_at(gate, level, &self.gates, &due);
+            contended.and_then(at_gate).unwrap_or(next)
         };
         Some(self.remove(next))
     }
@@ -263,15 +289,29 @@ impl Deque {
     /// [`Shares::start`] for `is_next`.
     pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_next: bool) {
         let spec = &job.spec;
+        // A gate may have given the slot to a tenant whose turn it was not.
+        let has_gates = self.gates.shared(spec).next().is_some();
+        let is_next = is_next && (!has_gates || self.is_next(&spec.tenant));
         self.shares.start(spec.id, &spec.tenant, is_next);
-        if self.tenants.has_limited(&spec.tenant) && self.limited(spec) == Limited::default() {
-            self.limited_backlogs.suspend(now);
-        }
+        self.lines.advance(now, &self.gates);
+        self.lines.enter(spec, &self.gates);
         self.gates.enter(now, &spec.tenant, &spec.handler);
         self.gates.enter_queue(now, spec.terms.queue.as_ref());
         self.leave_room(&spec.tenant);
         self.follow_gates();
         self.popped.extend(job.started_in.is_none().then_some(spec.id));
+    }
+
+    /// Whether no tenant with a startable job is before this one.
+    fn is_next(&self, tenant: &Tenant) -> bool {
+        let next = self.tenants.next(&self.gates).map(|(next, _)| self.shares.position(next));
+        next.is_none_or(|next| self.shares.position(tenant) <= next)
+    }
+
+    /// See [`NodeGates::set_abandoned_threads`].
+    pub fn set_abandoned_threads(&mut self, now: Instant, threads: usize) {
+        self.lines.advance(now, &self.gates);
+        self.gates.set_abandoned_threads(now, threads);
     }
 
     /// Sets the number of the node's slots.
@@ -311,6 +351,9 @@ impl Deque {
         self.popped.remove(&job.id);
         self.shares.advance(now);
         self.shares.finish(charged_to, ran);
+        self.lines.advance(now, &self.gates);
+        self.lines.leave(job, ran, &self.gates);
+        self.gates.observe(&job.handler, ran);
         self.gates.leave(now, &job.tenant, &job.handler);
         self.gates.leave_queue(now, job.terms.queue.as_ref());
         self.follow_gates();
@@ -323,7 +366,9 @@ impl Deque {
 
     /// Returns `true` if the job's tenant, handler or queue has limits.
     pub fn has_limits(&self, job: &JobSpec) -> bool {
-        self.limited(job) != Limited::default() || self.gates.has_limits_for(&job.tenant)
+        self.gates.has_limits(&job.handler)
+            || self.gates.is_capped(job.terms.queue.as_ref())
+            || self.gates.has_limits_for(&job.tenant)
     }
 
     /// Returns `true` if jobs of the tenant wait in the deque. Also returns `true` if jobs may be
@@ -335,21 +380,17 @@ impl Deque {
     /// Records that a job waits in the store. Returns `true` if a limit blocks the job. In that
     /// case, [`Self::take_awaited`] reports when the limit clears.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
-        let by_queue = self.gates.await_queue(job.terms.queue.as_ref(), job.priority);
-        let limited = self.limited(job);
-        let is_open = limited.is_open(&self.gates);
-        if !self.shares.has_stored(&job.tenant) {
-            self.limited_backlogs.set(&job.tenant, limited);
-        }
-        let is_remembered = self.limited_backlogs.stored(&job.tenant);
-        if is_remembered {
-            // The tenant may not have had a job on this node yet.
-            self.shares.admit(&job.tenant, self.gates.weight(&job.tenant));
-        }
-        if is_open || is_remembered {
+        if self.limited(job).is_open(&self.gates) {
             self.shares.set_stored(&job.tenant, Some(job.priority));
         }
-        self.gates.await_opening(&job.tenant, &job.handler, job.priority) || by_queue
+        self.lines.set_stored(job, true, &self.gates);
+        self.expect_priority(Some(job.priority));
+        self.gates.await_opening(job)
+    }
+
+    /// Records that a job is left to other nodes, so that no refill takes it back.
+    pub(super) fn give_up(&mut self, job: &JobSpec) {
+        self.lines.set_stored(job, false, &self.gates);
     }
 
     /// See [`NodeGates::take_awaited`].
@@ -359,7 +400,7 @@ impl Deque {
 
     /// See [`NodeGates::begin_claim`].
     pub fn begin_claim(&mut self) -> ClaimFilter {
-        self.limited_backlogs.begin_claim(&self.gates, |tenant| self.shares.has_stored(tenant));
+        self.lines.skip_closed(&self.gates);
         self.gates.begin_claim()
     }
 
@@ -371,12 +412,10 @@ impl Deque {
 
     /// Updates the per-node limits, the order of the tenants, and which tenants are deferred.
     pub fn handle_timeout(&mut self, now: Instant) {
+        self.lines.advance(now, &self.gates);
         self.gates.handle_timeout(now);
-        self.limited_backlogs.handle_timeout(now);
         if self.pause.deadline().is_some_and(|at| at <= now) {
-            self.shares.claimed(&[], |tenant| {
-                self.pause.includes(tenant) || self.limited_backlogs.is_blocked(tenant, &self.gates)
-            });
+            self.shares.claimed(&[], |tenant| self.pause.includes(tenant));
             self.end_pause(now);
         }
         self.follow_gates();
@@ -393,10 +432,6 @@ impl Deque {
             self.leave_room(&tenant.clone());
         }
         self.pause_for_stored_tenant(now);
-        let can_pause = |_: &mut i16| self.tenants.may_start_limited(&self.gates);
-        if let Some(priority) = self.owed_pause.take_if(can_pause) {
-            self.begin_pause(now, priority);
-        }
     }
 
     /// Whether another job of the tenant would take a slot that is kept for other tenants. A tenant
@@ -427,31 +462,24 @@ impl Deque {
                 self.shares.position(next) > limit
                     && of_tenant.level(&self.gates).is_some_and(|level| level.0 <= priority)
             };
-            if !self.tenants.next(&self.gates).is_some_and(is_ahead) {
-                return;
+            if self.tenants.next(&self.gates).is_some_and(is_ahead) {
+                self.begin_pause(now, priority);
             }
-            if !self.limited_backlogs.is_blocked(tenant, &self.gates) {
-                return self.begin_pause(now, priority);
-            }
-            // The tenant lags behind jobs that are not under its limit. If it kept that lag, it
-            // would take the whole limit from the tenants that also have such jobs.
-            self.shares.set_stored(&tenant.clone(), None);
+            return;
         }
     }
 
     /// Pauses the deque for one claim if a poll of the store has found jobs of a tenant that has
     /// none in the deque. `tenants` lists the first few tenants with jobs of `priority` in the
-    /// store. If queued jobs wait for a handler's or queue's limit, the claim would skip the
-    /// tenant's jobs under that limit. The deque therefore pauses again when the limit clears.
+    /// store. That claim skips the closed gates, so each of those gets a refill.
     pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
         // A paused deque still keeps one job per tenant, so pausing frees no room if there are too
         // many tenants.
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
         let has_absent = tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent);
-        let pauses = can_make_room && has_absent;
-        self.owed_pause = (pauses && self.waits_for_shared_limit()).then_some(priority);
-        if pauses {
+        if can_make_room && has_absent {
+            self.lines.expect_newcomer(&self.gates);
             self.begin_pause(now, priority);
         }
     }
@@ -476,7 +504,6 @@ impl Deque {
         for spec in jobs.iter().map(|job| &job.spec) {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
-            self.limited_backlogs.set(&spec.tenant, self.limited(spec));
         }
         let counts = counts.into_sorted();
         let rounds = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
@@ -489,9 +516,7 @@ impl Deque {
         });
         let tenants: Vec<_> = tenants.collect();
         self.shares.advance(now);
-        self.shares.claimed(&tenants, |tenant| {
-            self.pause.includes(tenant) || self.limited_backlogs.was_missed(tenant)
-        });
+        self.shares.claimed(&tenants, |tenant| self.pause.includes(tenant));
         self.end_pause(now);
         // The first and the last round may be partial.
         most > Some(2)
@@ -500,9 +525,7 @@ impl Deque {
     /// Records that the claim that was sent at `asked_at` returned fewer jobs than requested.
     pub fn drained(&mut self, now: Instant, asked_at: Instant) {
         self.shares.drained(|tenant| {
-            !self.gates.is_open_to(tenant)
-                || self.pause.covered(tenant, asked_at)
-                || self.limited_backlogs.was_missed(tenant)
+            !self.gates.is_open_to(tenant) || self.pause.covered(tenant, asked_at)
         });
         self.end_pause(now);
     }
@@ -531,6 +554,12 @@ impl Deque {
             self.gates.set_deferred(tenant, is_deferred);
         }
         self.follow_gates();
+    }
+
+    fn follow_lines(&mut self, tenant: &Tenant) {
+        if !self.lines.is_empty() {
+            self.shares.set_gated(tenant, self.tenants.is_gated(tenant));
+        }
     }
 
     fn follow_gates(&mut self) {
@@ -647,8 +676,11 @@ impl Deque {
         let entry = self.classes[location.class].remove(&location.sort_key).expect("indexes agree");
         self.by_id.remove(&entry.job.spec.id);
         self.scarce -= usize::from(entry.job.permit == Permit::Scarce);
+        self.bytes -= entry.job.spec.arguments.len();
+        self.lines.remove(&entry.job.spec, &self.gates);
         let limited = self.limited(&entry.job.spec);
         self.tenants.remove(&entry.job.spec.tenant, &limited, location);
+        self.follow_lines(&entry.job.spec.tenant);
         if !self.tenants.has(&entry.job.spec.tenant) {
             self.shares.emptied(&entry.job.spec.tenant);
         }
@@ -666,10 +698,103 @@ impl Deque {
     }
 }
 
+/// The stocks of jobs at closed gates.
+impl Deque {
+    /// Whether a job that has entered holds a permit of a gate that, and not the `slots`, holds
+    /// other jobs back.
+    pub(super) fn is_contended(&self, now: Instant, job: &JobSpec, slots: usize) -> bool {
+        self.lines.is_contended(now, job, &self.gates, slots)
+    }
+
+    /// Records that the store has a job of this priority.
+    pub(super) fn expect_priority(&mut self, priority: Option<i16>) {
+        if self.lowest().is_some_and(|lowest| Some(lowest) < priority) {
+            self.outranking = self.outranking.max(priority);
+        }
+    }
+
+    /// Records that a claim of these jobs was full, so that the store may continue their lines.
+    pub(super) fn expect_more(&mut self, jobs: &[ClaimedJob]) {
+        jobs.iter().for_each(|job| self.lines.set_stored(&job.spec, true, &self.gates));
+    }
+
+    /// Returns the refill that is due, if any. See [`Lines::refill`].
+    pub(super) fn refill(&mut self, now: Instant, capacity: usize, slots: usize) -> Option<Refill> {
+        self.outranking_refill().or_else(|| self.lines.refill(now, &self.gates, (capacity, slots)))
+    }
+
+    /// Returns how many jobs a refill may add. It stops well short of filling the deque, because the
+    /// next claim would evict those jobs again.
+    pub(super) fn refill_room(&self, capacity: usize) -> usize {
+        let room = (capacity * 3 / 4).saturating_sub(self.len() - self.startable());
+        if self.bytes < DEQUE_BYTES_MAX / 4 { room } else { 0 }
+    }
+
+    /// Returns a refill for the closed gates whose queued jobs are all outranked.
+    fn outranking_refill(&mut self) -> Option<Refill> {
+        let priority = self.outranking?;
+        if self.startable() == self.len() || self.lowest() >= Some(priority) {
+            self.outranking = None;
+            return None;
+        }
+        let mut is_outranked = IndexMap::<NodeGate, bool>::new();
+        for DequeEntry { job, .. } in self.entries() {
+            for gate in self.gates.closed(&job.spec) {
+                *is_outranked.entry(gate).or_insert(true) &= job.spec.priority < priority;
+            }
+        }
+        let outranked = is_outranked.into_iter().filter(|(_, is_outranked)| *is_outranked);
+        let gates: Vec<NodeGate> = outranked.map(|(gate, _)| gate).collect();
+        let cause = RefillCause::Priority(priority);
+        // A claim may begin with a job of the lowest priority.
+        (!gates.is_empty()).then_some(Refill { gates, max: 2, skipped: Vec::new(), cause })
+    }
+
+    /// Handles the reply to a refill. Call this before its jobs are added.
+    pub(super) fn refilled(
+        &mut self,
+        now: Instant,
+        refill: &Refill,
+        (jobs, is_full): (&[ClaimedJob], bool),
+        capacity: usize,
+    ) {
+        match &refill.cause {
+            RefillCause::Stock(low) => {
+                let reply = (jobs, is_full && self.len() < capacity / 2);
+                self.lines.refilled(now, (&refill.gates[0], low), reply, &self.gates);
+            }
+            RefillCause::Priority(priority) => {
+                let is_found = |job: &ClaimedJob| {
+                    job.spec.priority >= *priority && self.gates.closed(&job.spec).next().is_some()
+                };
+                if !jobs.iter().any(is_found) {
+                    self.outranking.take_if(|it| *it <= *priority);
+                }
+            }
+        }
+    }
+
+    /// Removes the last jobs of a line that is much longer than its stock.
+    pub(super) fn pop_excess(&mut self, capacity: usize) -> Vec<DequeEntry> {
+        let Some((gate, tenant, stock)) = self.lines.overstocked(&self.gates, capacity) else {
+            return Vec::new();
+        };
+        let is_in_line = |at: &&DequeLocation| {
+            let spec = &self.entry(at).job.spec;
+            spec.tenant == *tenant && self.gates.shared(spec).any(|it| it == *gate)
+        };
+        let mut jobs: Vec<DequeLocation> =
+            self.by_id.values().filter(is_in_line).copied().collect();
+        jobs.order_by_key(|job| job.sort_key);
+        jobs.into_iter().skip(stock).map(|job| self.remove(job)).collect()
+    }
+}
+
 /// Accounting for chunks, whose jobs wait in [`ChunkBuffer`](super::chunk_buffer::ChunkBuffer).
 impl Deque {
     /// Counts a job that joins a chunk against the limits of its tenant and its handler.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
+        self.lines.enter(job, &self.gates);
         self.gates.enter(now, &job.tenant, &job.handler);
         self.leave_room(&job.tenant);
         self.follow_gates();
@@ -678,6 +803,8 @@ impl Deque {
     /// Notes that a job has left a chunk without freeing a slot.
     pub(super) fn leave_chunk(&mut self, now: Instant, job: &JobSpec) {
         self.popped.remove(&job.id);
+        self.lines.advance(now, &self.gates);
+        self.lines.leave(job, None, &self.gates);
         self.gates.leave(now, &job.tenant, &job.handler);
         self.follow_gates();
     }
@@ -692,9 +819,7 @@ impl Deque {
     pub(super) fn start_chunk(&mut self, now: Instant, jobs: &[DequeEntry]) {
         let Some(last) = jobs.last().map(|it| &it.job.spec) else { return };
         self.shares.admit(&last.tenant, self.gates.weight(&last.tenant));
-        let next = self.tenants.next(&self.gates).map(|(tenant, _)| self.shares.position(tenant));
-        let is_next = next.is_none_or(|next| self.shares.position(&last.tenant) <= next);
-        self.shares.start(last.id, &last.tenant, is_next);
+        self.shares.start(last.id, &last.tenant, self.is_next(&last.tenant));
         self.gates.enter_queue(now, last.terms.queue.as_ref());
         self.leave_room(&last.tenant);
         self.follow_gates();
@@ -1028,13 +1153,15 @@ mod tests {
             })
         }
 
-        /// Removes the next job to run. The tenant with the lowest `rank` goes first.
+        /// Removes the next job to run. The tenant with the lowest `rank` goes first, or at the
+        /// handler "two" the one with the lowest position `at_gate`, if that gate is contended.
         fn pop(
             &mut self,
             now: Instant,
             k: u32,
             age_max: Duration,
             rank: impl Fn(&Tenant) -> (u128, u64),
+            at_gate: Option<&Shares>,
         ) -> Option<DequeEntry> {
             let open: Vec<usize> = self.startable().collect();
             let spec = |i: usize| &self.jobs[i].job.spec;
@@ -1042,7 +1169,8 @@ mod tests {
             let level = open.iter().map(|&i| spec(i).priority).max()?;
             let at_level = open.iter().copied().filter(|&i| spec(i).priority == level);
             let tenant = at_level.clone().map(|i| &spec(i).tenant).min_by_key(|t| rank(t))?;
-            let next: Vec<usize> = at_level.filter(|&i| spec(i).tenant == *tenant).collect();
+            let next: Vec<usize> =
+                at_level.clone().filter(|&i| spec(i).tenant == *tenant).collect();
             let mut choice = next.iter().copied().min_by_key(|&i| age(i))?;
             let first = open.iter().copied().min_by_key(|&i| age(i))?;
             let overtakes = spec(first).priority < level;
@@ -1050,8 +1178,15 @@ mod tests {
             if self.overtaking == k {
                 self.overtaking = 0;
                 choice = first;
-            } else if now.saturating_since(self.jobs[choice].queued_at) < age_max {
-                choice = next.into_iter().max_by_key(|&i| (self.jobs[i].owned, age(i)))?;
+            } else {
+                if now.saturating_since(self.jobs[choice].queued_at) < age_max {
+                    choice = next.into_iter().max_by_key(|&i| (self.jobs[i].owned, age(i)))?;
+                }
+                let is_gated = |i: &usize| spec(*i).handler == handler("two");
+                if let Some(shares) = at_gate.filter(|_| is_gated(&choice)) {
+                    let rank = |&i: &usize| (shares.position(&spec(i).tenant), age(i));
+                    choice = at_level.filter(is_gated).min_by_key(rank)?;
+                }
             }
             let entry = self.jobs.remove(choice);
             self.popped.push(entry.clone());
@@ -1107,7 +1242,9 @@ mod tests {
                     Op::Pop => {
                         deque.handle_timeout(now);
                         let rank = |of: &Tenant| (deque.shares.position(of), deque.tenants.tie(of));
-                        let expected = naive.pop(now, k, age_max, rank);
+                        let two = JobSpec { handler: handler("two"), ..spec(0) };
+                        let at_gate = deque.lines.contended(now, &two, &deque.gates).map(|it| it.1);
+                        let expected = naive.pop(now, k, age_max, rank, at_gate);
                         prop_assert_eq!(deque.pop(now), expected);
                     }
                     Op::Leave(nth) if !naive.popped.is_empty() => {

@@ -3,15 +3,16 @@
 //! Within the highest priority, the tenant with the lowest position goes next. Positions measure
 //! weighted slot time, and come from [`Shares`](crate::fair::Shares).
 //!
-//! A tenant that is at a limit is taken out of the rotation. Each handler with limits and each
-//! capped queue has its own rotation, so that it can also be skipped as a whole.
+//! A tenant that is at a limit is taken out of the rotation. Each combination of other gates has
+//! its own rotation, so that it can also be skipped as a whole.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::fair::NodeGates;
-use crate::id::{HandlerName, JobId, QueueName, Tenant};
+use crate::fair::{NodeGate, NodeGates, Shares};
+use crate::id::{JobId, Tenant};
+use crate::job::JobSpec;
 use crate::sort::CollectOrdered;
 use crate::time::Instant;
 
@@ -38,24 +39,24 @@ pub(super) struct DequeLocation {
     pub(super) sort_key: DequeSortKey,
 }
 
-/// The limits that a job is under, apart from its tenant's.
+/// The gates that a job passes, apart from its tenant's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Limited {
-    /// The job's handler, if that has limits.
-    pub(super) handler: Option<HandlerName>,
-    /// The job's queue, if that is capped.
-    pub(super) queue: Option<Option<QueueName>>,
-}
+pub(super) struct Limited(Vec<NodeGate>);
 
 impl Limited {
-    /// Whether the handler and the queue are both below their limits.
+    pub(super) fn of(job: &JobSpec, gates: &NodeGates) -> Self {
+        Self(gates.shared(job).collect())
+    }
+
     pub(super) fn is_open(&self, gates: &NodeGates) -> bool {
-        self.handler.as_ref().is_none_or(|handler| gates.is_open_for(handler))
-            && self.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
+        !self.0.iter().any(|gate| gates.is_closed(gate))
     }
 }
 
-/// A tenant's jobs that are under the same handler and queue limits. Never empty.
+/// Returns since when a job has been due, as a sort key.
+pub(super) type DueSince<'a> = &'a dyn Fn(&DequeLocation) -> i128;
+
+/// A tenant's jobs that are at the same gates. Never empty.
 #[derive(Clone, Debug, Default)]
 struct TenantSubqueue {
     classes: [BTreeSet<DequeSortKey>; CLASSES],
@@ -118,9 +119,13 @@ impl TenantJobs {
     }
 
     /// Returns the oldest startable job of the highest priority.
-    pub(super) fn oldest(&self, gates: &NodeGates) -> Option<DequeLocation> {
+    ///
+    /// Jobs with the same gates have arrived in the store's order. Others may have arrived in any
+    /// order, so the time that they have been due decides.
+    pub(super) fn oldest(&self, gates: &NodeGates, due: DueSince<'_>) -> Option<DequeLocation> {
         let level = self.level(gates)?;
-        self.open(gates).filter_map(|queue| queue.first(level)).min_by_key(|job| job.sort_key.1)
+        let firsts = self.open(gates).filter_map(|queue| queue.first(level));
+        firsts.min_by(|a, b| (due(a), a.sort_key.1).cmp(&(due(b), b.sort_key.1)))
     }
 
     /// Returns the newest startable job of the highest priority, preferring owned jobs.
@@ -152,7 +157,7 @@ impl TenantJobs {
     }
 }
 
-/// The rotation for one combination of handler and queue limits. It contains the tenants that have
+/// The rotation for one combination of gates. It contains the tenants that have
 /// such jobs and are below their own limits.
 #[derive(Clone, Debug, Default)]
 struct Rotation {
@@ -225,16 +230,26 @@ impl TenantIndex {
         self.by_tenant.get_key_value(tenant)
     }
 
-    /// Whether the tenant has a queued job under a handler's or queue's limit.
-    pub(super) fn has_limited(&self, tenant: &Tenant) -> bool {
-        // The jobs without limits sort first.
-        let last = self.by_tenant.get(tenant).and_then(|jobs| jobs.queues.keys().next_back());
-        last.is_some_and(|of| *of != Limited::default())
-    }
-
-    /// Whether a job that is under a handler's or queue's limit may start.
-    pub(super) fn may_start_limited(&self, gates: &NodeGates) -> bool {
-        self.rotations.keys().any(|of| *of != Limited::default() && of.is_open(gates))
+    /// Among the startable jobs of priority `level` at `gate`, returns the oldest of the tenant that
+    /// is first in the gate's `shares`.
+    pub(super) fn next_at(
+        &self,
+        (gate, shares): (&NodeGate, &Shares),
+        level: Reverse<i16>,
+        gates: &NodeGates,
+        due: DueSince<'_>,
+    ) -> Option<DequeLocation> {
+        let mut firsts = Vec::new();
+        for (of, rotation) in &self.rotations {
+            if of.0.contains(gate) && of.is_open(gates) {
+                let tenants = rotation.by_rank.iter().filter(|((at, _), _)| *at == level);
+                firsts.extend(tenants.filter_map(|(_, tenant)| {
+                    let job = self.by_tenant.get(tenant)?.queues.get(of)?.first(level)?;
+                    Some(((shares.position(tenant), due(&job), job.sort_key.1), job))
+                }));
+            }
+        }
+        firsts.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, job)| job)
     }
 
     /// Returns the oldest job that may start.
@@ -267,6 +282,13 @@ impl TenantIndex {
     ) -> impl Iterator<Item = DequeLocation> {
         let queue = self.by_tenant.get(tenant).and_then(|of_tenant| of_tenant.queues.get(of));
         queue.into_iter().flat_map(|queue| queue.by_age.values().copied())
+    }
+
+    /// Whether the tenant has jobs, and all of them are at gates that tenants share.
+    pub(super) fn is_gated(&self, tenant: &Tenant) -> bool {
+        // The jobs without gates sort first.
+        let first = self.by_tenant.get(tenant).and_then(|jobs| jobs.queues.keys().next());
+        first.is_some_and(|of| !of.0.is_empty())
     }
 
     /// Whether a tenant has jobs.

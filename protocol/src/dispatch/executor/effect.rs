@@ -91,6 +91,14 @@ pub enum Input {
         /// The shard's index.
         shard: usize,
     },
+    /// A blocking handler keeps running although its attempt has stopped waiting for it, or has
+    /// finally returned.
+    Abandoned {
+        /// The claim under which the handler began.
+        claim: Claim,
+        /// Whether the handler still runs.
+        is_running: bool,
+    },
     /// The other members have changed.
     Peers(Arc<Peers>),
     /// The lease is lost: no handler may be polled again.

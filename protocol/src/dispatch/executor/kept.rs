@@ -1,15 +1,17 @@
-//! Briefly keeps a freed slot for the next job that waits for the same mesh-wide limit.
+//! Briefly keeps a freed slot for the next job that waits for the same limit.
 //!
 //! When a job frees a permit that another job waits for, that successor arrives one round trip to
 //! the store later. If a third job took the slot meanwhile, the successor would hold the permit
 //! without running. So the slot of an urgent job is kept briefly. At most half of the slots have
 //! urgent jobs, so other jobs cannot starve.
+//!
+//! The same holds for a permit of a node's gate. Its successor comes only if it is next in the deque.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The longest time that a slot is kept for the next job that waits for a mesh-wide limit. This is
+/// The longest time that a slot is kept for the next job that waits for a limit. This is
 /// enough to record a completion and claim that job on a slow store.
 const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);
 
@@ -26,9 +28,9 @@ impl KeptSlots {
         self.0.len()
     }
 
-    /// Keeps the slot of a finished job for a fraction of its run time `ran`.
-    pub(super) fn keep(&mut self, now: Instant, ran: Duration) {
-        let until = now + (ran / SLOT_KEPT_DIVISOR).min(SLOT_KEPT_MAX);
+    /// Keeps the slot of a finished job for a fraction of its run time `ran`, or for `at_least`.
+    pub(super) fn keep(&mut self, now: Instant, ran: Duration, at_least: Duration) {
+        let until = now + (ran / SLOT_KEPT_DIVISOR).max(at_least).min(SLOT_KEPT_MAX);
         self.0.insert(self.0.partition_point(|other| *other <= until), until);
     }
 

@@ -33,6 +33,11 @@ pub struct Assignment {
     pub has_credit: bool,
     /// Whether a per-node limit applies to the job's tenant, handler or queue.
     pub is_limited: bool,
+    /// Whether other jobs wait for the job's permit of a gate on this node. The job then gets the next
+    /// slot, and passes it on.
+    pub is_contended: bool,
+    /// Whether the job's handler is a blocking one.
+    pub needs_thread: bool,
 }
 
 /// A job that has left the executor. Every [`Assignment`] leads to one.
@@ -142,6 +147,8 @@ pub enum ExecutorReport {
     /// The pairs of tenant and handler whose jobs currently cannot start, because one such job is
     /// blocking a thread.
     BlockedKinds(BlockedKinds),
+    /// The number of threads that still run a blocking handler although its job has left.
+    AbandonedThreads(usize),
     /// Whether a crash suspect is running alone, or is waiting to run alone. This report is sent
     /// only if the node has peers.
     ExclusiveRun(bool),

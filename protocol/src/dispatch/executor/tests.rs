@@ -22,7 +22,7 @@ fn executor(slots: usize) -> Executor {
 pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     let policy = RetryPolicy { backoff: Duration::from_millis(8), ..RetryPolicy::default() };
     let policies = IndexMap::from([(spec(0).handler, HandlerRetries { policy, period: None })]);
-    Executor::new(ExecutorConfig { slots, shards, policies })
+    Executor::new(ExecutorConfig { slots, shards, threads: 1, policies })
 }
 
 /// Creates an executor, and discards its initial grant of credits.
@@ -126,6 +126,8 @@ fn assignment(job: ClaimedJob) -> Assignment {
         is_urgent: false,
         has_credit: true,
         is_limited: false,
+        is_contended: false,
+        needs_thread: false,
     }
 }
 

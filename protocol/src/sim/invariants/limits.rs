@@ -1,4 +1,4 @@
-//! Checks that no node exceeds the concurrency limit of a tenant or a handler.
+//! Checks that no node exceeds the concurrency limit of a tenant or a handler, or its threads.
 //!
 //! See `fair::NodeGates`.
 
@@ -24,9 +24,12 @@ impl Invariant for Limits {
         for (spec, _) in jobs.running_jobs() {
             let of_tenant = sharing.tenants.of(&spec.tenant).limits().concurrency;
             let of_handler = sharing.handlers.get(&spec.handler).and_then(|it| it.concurrency);
-            for (whose, most) in
-                [(spec.tenant.as_str(), of_tenant), (spec.handler.as_str(), of_handler)]
-            {
+            let mut gates =
+                vec![(spec.tenant.as_str(), of_tenant), (spec.handler.as_str(), of_handler)];
+            if sharing.blocking.contains(&spec.handler) {
+                gates.push(("blocking handlers", Some(sharing.threads)));
+            }
+            for (whose, most) in gates {
                 let count = running.entry(whose).or_default();
                 *count += 1;
                 if most.is_some_and(|most| *count > most) {

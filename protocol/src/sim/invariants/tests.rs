@@ -269,6 +269,8 @@ fn assign(job: crate::job::ClaimedJob) -> executor::Input {
     executor::Input::Run(executor::Assignment {
         job,
         is_limited: false,
+        is_contended: false,
+        needs_thread: false,
         generation: Generation(1),
         waited: Duration::ZERO,
         stolen: false,

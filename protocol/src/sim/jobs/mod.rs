@@ -185,7 +185,7 @@ impl JobKind {
     pub const MESSAGES: [Self; 2] = [Self::Message, Self::OtherMessage];
 
     /// Returns the name of this kind's handler.
-    pub(super) fn handler(self) -> HandlerName {
+    pub fn handler(self) -> HandlerName {
         let name = match self {
             Self::Common => "common",
             Self::Rare => "rare",
@@ -215,7 +215,12 @@ impl Jobs {
         let policies = handlers.names().map(|name| (name.clone(), retries)).collect();
         let chunk_rules =
             config.chunks.iter().map(|rule| (JobKind::Rare.handler(), *rule)).collect();
-        let executor = ExecutorConfig { slots: config.slots, shards: config.shards, policies };
+        let executor = ExecutorConfig {
+            slots: config.slots,
+            shards: config.shards,
+            threads: config.sharing.threads as usize,
+            policies,
+        };
         let capacity = config.deque.capacity;
         let generation = registered.generation;
         let leases = LeaseHolder::new(config.lease, me.clone(), registered, now, rng.u64(..), now);

@@ -2,9 +2,9 @@
 //! its indexes.
 //!
 //! The highest priority comes first. Within a priority, tenants are served round-robin in name
-//! order, so a tenant with a million jobs cannot crowd out a tenant with one. Within a tenant, jobs
-//! with affinity to the claiming node come first, then the oldest. Affinity therefore never decides
-//! between tenants.
+//! order, so a tenant with a million jobs cannot crowd out a tenant with one. Within a tenant, the
+//! oldest job comes first. A job whose routing key the claiming node owns may overtake older ones, but
+//! only within a [window](ClaimFilter::affinity_window). Affinity never decides between tenants.
 //!
 //! A *round* serves every tenant once. If a claim is full before the round is over, the next claim
 //! resumes the round after the last tenant served. It skips the *late* tenants, whose oldest job
@@ -34,7 +34,9 @@ use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{NodeId, Owner, Tenant};
 use crate::job::ClaimedJob;
 use crate::sort::OrderBy;
+use crate::store::bounds::CLAIM_BYTES_MAX;
 use crate::store::error::StoreResult;
+use crate::store::limits::turns::KeyRounds;
 use crate::store::request::Request;
 
 /// The maximum number of waiting tenants that a poll lists, at one index lookup each. If the list
@@ -51,12 +53,17 @@ pub const LATE_TENANTS_MAX: usize = 256;
 /// arrive this many times faster than they are served.
 pub const LATE_PER_JOB: usize = 16;
 
+/// Returns `true` if a claim of these jobs has reached [`CLAIM_BYTES_MAX`].
+pub fn is_heavy(jobs: &[ClaimedJob]) -> bool {
+    jobs.iter().map(|job| job.spec.arguments.len()).sum::<usize>() >= CLAIM_BYTES_MAX
+}
+
 /// Selects jobs by their affinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AffinityFilter {
-    /// Only jobs with affinity to the claiming node.
+    /// Only jobs that have a routing key, and affinity to the claiming node.
     Own,
-    /// Jobs with any affinity.
+    /// All jobs.
     Any,
 }
 
@@ -142,6 +149,8 @@ pub struct ClaimRotation {
     rounds: IndexMap<i16, UnfinishedRound>,
     /// The jobs that the last claim found to be reserved for other nodes.
     left: Vec<ReservedRange>,
+    /// The unfinished rounds at limit keys.
+    pub key_rounds: KeyRounds,
 }
 
 /// A round among tenants that stopped early because the claim was full.
@@ -185,7 +194,7 @@ impl ClaimRotation {
         {
             let here = handlers.iter().filter(|(_, highest)| *highest == priority);
             let here = here.map(|(handler, _)| *handler).collect();
-            let affinities: &[_] = if tenants.by_age {
+            let affinities: &[_] = if tenants.affinity_window().is_none() {
                 &[AffinityFilter::Any]
             } else {
                 &[AffinityFilter::Own, AffinityFilter::Any]
@@ -452,7 +461,17 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         tenant: &Tenant,
         max: usize,
     ) -> Result<Vec<DueJob>, D::Error> {
-        if affinity == AffinityFilter::Own || self.tenants.reserve.is_none() {
+        if let (AffinityFilter::Own, Some(window)) = (affinity, self.tenants.affinity_window()) {
+            let mut own = self.oldest(affinity, handlers, level, tenant, max)?;
+            if !own.is_empty()
+                && let Some(first) =
+                    self.oldest(AffinityFilter::Any, handlers, level, tenant, 1)?.pop()
+            {
+                own.retain(|job| Duration::from_millis(job.due_ms - first.due_ms) <= window);
+            }
+            return Ok(own);
+        }
+        if self.tenants.reserve.is_none() {
             return self.oldest(affinity, handlers, level, tenant, max);
         }
         let mut jobs = Vec::new();
@@ -676,8 +695,9 @@ impl Request for FinishAndClaim {
 /// claimed ones. It also queues these handlers' scheduled and failed jobs that have become due.
 ///
 /// The highest priority goes first. Within a priority, tenants are served round-robin. Within a
-/// tenant, jobs with affinity to the owner go first, then the rest, each by due time. Jobs blocked
-/// by a [mesh-wide limit](crate::store::limits::gates) are skipped.
+/// tenant, jobs go by due time, except that the owner's own keys go first within a
+/// [window](ClaimFilter::affinity_window). Jobs blocked by a
+/// [mesh-wide limit](crate::store::limits::gates) are skipped. The claim ends once it [`is_heavy`].
 ///
 /// Jobs of other handlers or of [paused](crate::store::SetPaused) queues add no cost, however many there
 /// are. An excluded tenant costs one lookup per priority and handler.

@@ -4,3 +4,4 @@ pub mod bounds;
 pub mod changes;
 pub mod gates;
 pub mod rules;
+pub mod turns;

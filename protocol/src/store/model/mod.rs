@@ -370,8 +370,10 @@ impl JobTable {
                 let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
                 let due = self.due.entry(of.clone()).or_default();
                 due.insert(priority, row.due_job(seq));
-                let of = (row.affinity.clone(), of);
-                self.due_of.entry(of).or_default().insert(priority, row.due_job(seq));
+                if row.spec.key.is_some() {
+                    let own = self.due_of.entry((row.affinity.clone(), of)).or_default();
+                    own.insert(priority, row.due_job(seq));
+                }
             }
             JobState::Scheduled | JobState::Failed => {
                 let later = self.later.entry(HandlerQueue::of(&row.spec)).or_default();

@@ -51,6 +51,7 @@ fn invariants_hold_for_chunks_under_per_node_limits() {
             tenants: TenantOptionsMap { others, ..TenantOptionsMap::default() },
             handlers: [("rare".parse().unwrap(), limits)].into(),
             queues: [(Some(mail()), 1)].into(),
+            ..Sharing::default()
         };
         let config = JobsConfig { sharing, ..config(4, 150 * rng.u64(..3)) };
         let mut world = chaos_with(config, seed, |world| {

@@ -175,7 +175,8 @@ fn node_crashes_count_only_against_the_job_that_caused_them() {
 }
 
 /// Returns per-node limits for three tenants: a concurrency of 1, a rate limit, and a maximum wait
-/// beyond which jobs are rejected. One handler also has a concurrency of 1.
+/// beyond which jobs are rejected. One handler also has a concurrency of 1, and another
+/// needs one of two threads.
 fn limits() -> Sharing {
     let options = TenantOptions::new;
     let named = [
@@ -187,7 +188,8 @@ fn limits() -> Sharing {
     let one = Limits { concurrency: Some(1), rate: None };
     let rare = "rare".parse().expect("a valid name");
     let tenants = TenantOptionsMap { named: named.into(), ..TenantOptionsMap::default() };
-    Sharing { tenants, handlers: [(rare, one)].into(), ..Sharing::default() }
+    let blocking = vec!["common".parse().expect("a valid name")];
+    Sharing { tenants, handlers: [(rare, one)].into(), blocking, threads: 2, ..Sharing::default() }
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod digests;
 mod failover;
 mod failures;
 mod flows;
+mod gates;
 mod jobs;
 mod jobs_common;
 mod leases;

@@ -365,10 +365,10 @@ pub(super) struct ClaimRow<'a> {
     /// Whether jobs that are suspected of crashing a node are skipped.
     #[serde(skip_serializing_if = "Not::not")]
     skips_suspects: bool,
-    /// Whether the oldest jobs come first, instead of those with this node's affinity.
-    #[serde(skip_serializing_if = "Not::not")]
-    by_age: bool,
-    /// The batch handlers. The claim starts their jobs only if the jobs have a serial key.
+    /// See `ClaimFilter::affinity_window`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    window_ms: Option<i64>,
+    /// The batch and blocking handlers. The claim starts their jobs only if the jobs have a serial key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gathered: Vec<&'a str>,
     /// Set if the claim leaves permits unused for other nodes' jobs. Lists the exceptions as
@@ -411,7 +411,7 @@ impl<'a> ClaimRow<'a> {
             queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
             skips_suspects: except.suspects,
-            by_age: except.by_age,
+            window_ms: except.affinity_window().map(millis),
             gathered: except.chunked.iter().map(HandlerName::as_str).collect(),
             yields_except: except.yields_except.as_ref().map(|it| it.iter().map(lane).collect()),
             reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),

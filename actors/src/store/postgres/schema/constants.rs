@@ -158,6 +158,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "LOCK_WAIT_MS" => &const { LOCK_WAIT.as_millis() },
         "TURN_LOCK_WAIT_MS" => &const { TURN_LOCK_WAIT.as_millis() },
         "NOTIFIED_MESSAGES_MAX" => &NOTIFIED_MESSAGES_MAX,
+        "CLAIM_BYTES_MAX" => &store::bounds::CLAIM_BYTES_MAX,
+        "LARGEST_JOBS_PER_CLAIM" => {
+            &const { store::bounds::CLAIM_BYTES_MAX / meshwork_protocol::bounds::ARGUMENT_BYTES_MAX }
+        }
         "PROMOTE_MAX" => &store::bounds::PROMOTE_MAX,
         "RIVALS_MAX" => &limits::bounds::RIVALS_MAX,
         "SETTLE_MAX" => &store::bounds::SETTLE_MAX,

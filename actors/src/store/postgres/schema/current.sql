@@ -217,7 +217,7 @@ CREATE TABLE meshwork.job_states (
 -- Queued jobs in the order of claims, for one affinity and for all. The lane comes first, so that a claim reads only
 -- jobs that its node can run.
 CREATE INDEX due_of ON meshwork.job_states
-    (handler, affinity, priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED};
+    (handler, affinity, priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED} AND has_key;
 CREATE INDEX due ON meshwork.job_states
     ((handler + 0), priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED};
 -- Scheduled and failed jobs by due time. Claims queue those that have become due.
@@ -597,7 +597,7 @@ CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms);
 CREATE INDEX wakes_by_time ON meshwork.limit_wakes ((lane::bigint), wake_ms) WHERE wake_ms IS NOT NULL;
 
 -- The parked jobs of each limit key and lane, in the order of claims.
-CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, due_ms, seq)
+CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 -- The claimed and running jobs of each limit key, which hold its permits.
 CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};

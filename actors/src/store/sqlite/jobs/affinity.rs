@@ -17,7 +17,7 @@ pub(crate) const RESERVED_FOR: &str = "
 const OLDEST: &str = sql!("
     SELECT s.seq, h.name, j.key, h.queue
     FROM job_states s INDEXED BY due_of CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.state = " QUEUED " AND s.handler = ?1 AND s.affinity = ?2 AND s.priority = ?3 AND s.tenant = ?4
+    WHERE s.state = " QUEUED " AND s.has_key = 1 AND s.handler = ?1 AND s.affinity = ?2 AND s.priority = ?3 AND s.tenant = ?4
     ORDER BY s.due_ms, s.seq LIMIT ?5");
 
 impl Operation for Route {

@@ -10,7 +10,7 @@ use rusqlite::OptionalExtension;
 
 use super::duplicates::{or_holder, stored_id};
 use super::lookup::state;
-use super::retention::remove;
+use super::retention::{add_deleted, remove, take_part};
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
@@ -117,6 +117,10 @@ impl Operation for Delete {
         self.jobs.len()
     }
 
+    fn add_part(&mut self, part: &mut Vec<JobId>, earlier: Option<Vec<JobId>>) -> bool {
+        add_deleted(part, earlier)
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(FINISHED)?;
         let mut read = |job: &JobId| -> rusqlite::Result<Option<(i64, JobState, bool)>> {
@@ -132,6 +136,7 @@ impl Operation for Delete {
         let mut deleted = HashSet::new();
         for state in [JobState::Succeeded, JobState::Dead, JobState::Cancelled] {
             let mut seqs = unneeded.iter().filter(|it| it.2 == state).map(|it| it.1).collect();
+            take_part(tx, &mut seqs)?;
             remove(tx, &mut seqs, state)?;
             deleted.extend(seqs);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::ClaimDue;
-use meshwork_protocol::store::bounds::{CLAIM_MAX, PROMOTE_MAX};
+use meshwork_protocol::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
@@ -127,7 +127,7 @@ fn claim(
     let mut whole = tx.connection.prepare_cached(BY_SEQ)?;
     let mut claim = tx.connection.prepare_cached(CLAIM)?;
     let mut claim_started = tx.connection.prepare_cached(CLAIM_STARTED)?;
-    let mut claimed = Vec::with_capacity(seqs.len());
+    let (mut claimed, mut bytes) = (Vec::with_capacity(seqs.len()), 0);
     for (at, seq) in seqs.into_iter().enumerate() {
         let seq = number(seq);
         match whole.query_row([seq], |row| claimed_job(tx, row)) {
@@ -145,11 +145,16 @@ fn claim(
                 if changed == 1 {
                     job.token = job.token.next();
                     job.started_in = is_started.then_some(request.owner.generation);
+                    bytes += job.spec.arguments.len();
                     claimed.push(job);
                 }
             }
             Err(e) if is_invalid_row(&e) => set_aside(tx, seq, &e)?,
             Err(e) => return Err(e),
+        }
+        if let Some(ClaimedJob { spec, .. }) = claimed.last().filter(|_| bytes >= CLAIM_BYTES_MAX) {
+            tx.rotation.borrow_mut().resume_after(spec.priority, &spec.tenant, tx.now.monotonic_ms);
+            break;
         }
     }
     Ok(claimed)

@@ -15,8 +15,8 @@ use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::{LaneSeqs, Tx};
 
-/// Builds two queries over the due jobs of a lane. The first selects jobs with a given affinity,
-/// and the second selects jobs with any affinity. Each uses the matching index, and both bind the
+/// Builds two queries over the due jobs of a lane. The first selects keyed jobs with a given
+/// affinity, and the second selects all jobs. Each uses the matching index, and both bind the
 /// affinity as `?2`.
 macro_rules! due {
     ($select:literal, $where:literal) => {
@@ -25,7 +25,7 @@ macro_rules! due {
                 "SELECT ",
                 $select,
                 sql!(" FROM job_states INDEXED BY due_of
-                 WHERE state = " QUEUED " AND handler = ?1 AND affinity = ?2 AND "),
+                 WHERE state = " QUEUED " AND has_key = 1 AND handler = ?1 AND affinity = ?2 AND "),
                 $where
             ),
             concat!(

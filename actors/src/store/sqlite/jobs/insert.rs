@@ -36,8 +36,8 @@ const INSERT_STATE: &str = "
     INSERT INTO job_states (
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
         expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms, is_message,
-        named_by, named_run
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22)";
+        named_by, named_run, has_key
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23)";
 pub(crate) const HOLDER: &str = sql!("
     SELECT j.id, s.seq, s.expires_ms IS NOT NULL
     FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
@@ -174,6 +174,7 @@ fn insert(
         spec.is_message(),
         spec.terms.named_by.as_ref().map(|it| it.0.as_bytes()),
         spec.terms.named_by.as_ref().map(|it| it.1),
+        spec.key.is_some(),
     ])?;
     timers::inserted(tx, seq, spec, due)?;
     debounce::inserted(tx, seq, spec)?;

@@ -3,7 +3,7 @@
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sort::OrderBy;
-use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::bounds::{DELETE_BYTES_MAX, PRUNE_MAX};
 use meshwork_protocol::store::jobs::bulk::Delete;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::jobs::retention::sweeps::{
@@ -72,6 +72,13 @@ const IS_OLD: &str = concat!(
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3 AND NOT ",
     is_needed_by_retry!()
 );
+/// Selects the size of a job, with its journal, mailbox and output.
+const BYTES: &str = "
+    SELECT length(CAST(j.arguments AS BLOB)) + coalesce(length(CAST(s.result AS BLOB)), 0) + iif(s.has_steps,
+        (SELECT coalesce(sum(length(CAST(result AS BLOB))), 0) FROM meshwork_steps WHERE job = s.seq)
+        + (SELECT coalesce(sum(length(CAST(payload AS BLOB))), 0) FROM meshwork_mail WHERE job = s.seq)
+        + (SELECT coalesce(sum(length(CAST(body AS BLOB))), 0) FROM meshwork_output WHERE job = s.seq), 0)
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1";
 const REMOVE: [&str; 4] = [
     // This table is usually empty, in which case `iif` avoids parsing the JSON list of seqs.
     "DELETE FROM meshwork_dead_undos WHERE seq IN (
@@ -116,6 +123,10 @@ impl Operation for PruneListed {
         self.jobs.len()
     }
 
+    fn add_part(&mut self, part: &mut Vec<JobId>, earlier: Option<Vec<JobId>>) -> bool {
+        add_deleted(part, earlier)
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (mut is_old, mut jobs) = (tx.connection.prepare_cached(IS_OLD)?, Vec::new());
         let is_kept =
@@ -137,6 +148,13 @@ impl Operation for Prune {
         self.max.min(PRUNE_MAX)
     }
 
+    fn add_part(&mut self, part: &mut usize, earlier: Option<usize>) -> bool {
+        let deleted = *part;
+        self.max = self.max.min(PRUNE_MAX).saturating_sub(deleted);
+        *part += earlier.unwrap_or(0);
+        deleted > 0 && self.max > 0
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (mut select, mut old) = (tx.connection.prepare_cached(OLD)?, Vec::new());
         let (state, max) = (self.state.number(), self.max.min(PRUNE_MAX));
@@ -151,9 +169,30 @@ impl Operation for Prune {
         }
         old.order_by(Ord::cmp);
         let mut old: Vec<i64> = old.into_iter().take(max).map(|(_, seq)| seq).collect();
+        take_part(tx, &mut old)?;
         remove(tx, &mut old, self.state)?;
         Ok(Ok(old.len()))
     }
+}
+
+/// Implements [`Operation::add_part`] for a response that lists the deleted jobs.
+pub(crate) fn add_deleted(part: &mut Vec<JobId>, earlier: Option<Vec<JobId>>) -> bool {
+    let has_deleted = !part.is_empty();
+    *part = [earlier.unwrap_or_default(), std::mem::take(part)].concat();
+    has_deleted
+}
+
+/// Drops the jobs from `seqs` that a deletion leaves to its next part, because it has reached
+/// [`DELETE_BYTES_MAX`].
+pub(crate) fn take_part(tx: &Tx<'_>, seqs: &mut Vec<i64>) -> rusqlite::Result<()> {
+    let (mut read, mut jobs) = (tx.connection.prepare_cached(BYTES)?, 0);
+    while jobs < seqs.len() && tx.deleted_bytes.get() < DELETE_BYTES_MAX {
+        let bytes = read.query_row([seqs[jobs]], |row| unsigned(row, 0)).optional()?;
+        tx.deleted_bytes.update(|sum| sum + bytes.unwrap_or(0) as usize);
+        jobs += 1;
+    }
+    seqs.truncate(jobs);
+    Ok(())
 }
 
 /// Deletes jobs that have finished in `state`. Those that have to be kept are removed from `seqs`.

@@ -14,6 +14,7 @@ use meshwork_protocol::store::limits::gates::{
     Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::rules::LimitScope;
+use meshwork_protocol::store::limits::turns::KeyRound;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue};
 use meshwork_protocol::time::micros;
 use rusqlite::{OptionalExtension, Params, Row};
@@ -58,10 +59,20 @@ const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1
 /// Parks a job. A job with an error is parked as failed, because the `error` of a scheduled job is
 /// read as a snooze reason.
 const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7 WHERE seq = ?1");
-pub(crate) const PARKED_JOBS: &str = sql!("
-    SELECT priority, due_ms, seq FROM job_states INDEXED BY parked
-    WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND limit_key = ?2
-    ORDER BY priority DESC, due_ms, seq LIMIT ?3");
+macro_rules! parked {
+    ($rest:literal) => {
+        concat!(
+            sql!("SELECT priority, due_ms, seq, tenant FROM job_states INDEXED BY parked
+            WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND limit_key = ?2 "),
+            $rest
+        )
+    };
+}
+pub(crate) const PARKED_JOBS: &str =
+    parked!("ORDER BY priority DESC, tenant, due_ms, seq LIMIT ?3");
+pub(crate) const PARKED_AFTER: &str =
+    parked!("AND priority = ?4 AND tenant > ?5 ORDER BY tenant, due_ms, seq LIMIT ?3");
+pub(crate) const LAST_PARKED: &str = parked!("AND priority = ?3 ORDER BY tenant DESC LIMIT 1");
 const UNPARK: &str =
     sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
 const TAKE: &str =
@@ -72,6 +83,11 @@ const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 /// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
 pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
     Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
+}
+
+/// Reads the tenant of a parked job. If it is invalid, the claim that reads the job marks it as dead.
+fn parked_tenant(row: &Row<'_>) -> Tenant {
+    name(row, 3, Tenant::new).unwrap_or_else(|_| Tenant::default_tenant())
 }
 
 /// Returns whether a new job in the lane `handler` must be parked. That is the case if its limit
@@ -248,12 +264,23 @@ impl WaitingJobs for ClaimTx<'_> {
         &self,
         lane: &HandlerQueue,
         key: &str,
+        after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> rusqlite::Result<Vec<JobSortKey>> {
-        let mut parked = self.tx.connection.prepare_cached(PARKED_JOBS)?;
-        let sort_key =
-            |row: &Row<'_>| Ok((Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?));
-        parked.query_map((self.seq(lane)?, key, max as i64), sort_key)?.collect()
+    ) -> rusqlite::Result<Vec<(JobSortKey, Tenant)>> {
+        let (lane, max) = (self.seq(lane)?, max as i64);
+        let mut parked =
+            self.tx.connection.prepare_cached(after.map_or(PARKED_JOBS, |_| PARKED_AFTER))?;
+        let rows = match after {
+            Some((priority, tenant)) => {
+                parked.query((lane, key, max, priority, tenant.as_str()))?
+            }
+            None => parked.query((lane, key, max))?,
+        };
+        let job = |row: &Row<'_>| {
+            let sort_key = (Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?);
+            Ok((sort_key, parked_tenant(row)))
+        };
+        rows.mapped(job).collect()
     }
 
     fn queued(
@@ -310,11 +337,18 @@ impl GatedJobs for ClaimTx<'_> {
         self.write(PARK, [number(seq)])
     }
 
-    fn unpark(&mut self, wake: &Wake, max: usize) -> rusqlite::Result<(usize, bool)> {
-        let parked = self.parked(&wake.lane, &wake.key, max + 1)?;
-        let unpark = |(.., seq): &JobSortKey| self.write(UNPARK, (number(*seq), self.owner));
-        parked.iter().take(max).try_for_each(unpark)?;
-        Ok((parked.len().min(max), parked.len() > max))
+    fn unpark(&mut self, seq: u64) -> rusqlite::Result<()> {
+        self.write(UNPARK, (number(seq), self.owner))
+    }
+
+    fn last_parked(&self, wake: &Wake, priority: i16) -> rusqlite::Result<Option<Tenant>> {
+        let mut last = self.tx.connection.prepare_cached(LAST_PARKED)?;
+        let of = (self.seq(&wake.lane)?, &wake.key, priority);
+        last.query_row(of, |row| Ok(parked_tenant(row))).optional()
+    }
+
+    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound> {
+        self.tx.rotation.borrow_mut().key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
     fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {

@@ -151,6 +151,8 @@ CREATE TABLE job_states (
     unique_key TEXT,
     unique_of INTEGER,
 
+    -- Whether the job has a routing key.
+    has_key INTEGER,
     serial_key TEXT,
     -- The serial key of a compensation that is not next yet. It moves to `serial_key` when the compensation is next, or
     -- has finished.
@@ -184,9 +186,9 @@ CREATE TABLE job_states (
     -- retried.
     undone INTEGER
 ) STRICT;
--- Queued jobs in the order of claims, for one affinity and for all. The lane comes first, so that a claim reads only
--- jobs that its node can run.
-CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1;
+-- Queued jobs in the order of claims: those with a routing key by affinity, and all of them. The lane comes first, so
+-- that a claim reads only jobs that its node can run.
+CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1 AND has_key = 1;
 CREATE INDEX due ON job_states (handler, priority DESC, tenant, due_ms) WHERE state = 1;
 -- Scheduled and failed jobs by due time. Claims queue those that have become due.
 CREATE INDEX later ON job_states (handler, due_by, due_ms) WHERE state IN (0, 5);
@@ -552,7 +554,7 @@ CREATE TABLE limit_wakes (
 CREATE INDEX waking ON limit_wakes (handler, at_ms);
 
 -- The parked jobs of each limit key and lane, in the order of claims.
-CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, due_ms)
+CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms)
     WHERE due_by = -7 AND state IN (0, 5);
 
 -- =====================================================================================================================

@@ -12,3 +12,9 @@ ALTER TABLE handler_defaults ADD COLUMN has_failure_handler INTEGER NOT NULL DEF
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 DROP INDEX meshwork_dead_leaders;
 CREATE INDEX meshwork_failed_leaders ON job_states (debounce_key) WHERE burst IS NOT NULL AND state IN (6, 7) AND replaced_by IS NULL;
+ALTER TABLE job_states ADD COLUMN has_key INTEGER;
+UPDATE job_states SET has_key = 1 WHERE state <> 4 AND (SELECT j.key IS NOT NULL FROM jobs j WHERE j.seq = job_states.seq);
+DROP INDEX due_of;
+CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1 AND has_key = 1;
+DROP INDEX parked;
+CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms) WHERE due_by = -7 AND state IN (0, 5);

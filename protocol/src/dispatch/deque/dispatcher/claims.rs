@@ -1,6 +1,6 @@
 //! Sizes and sends the node's claims, and processes the replies.
 //!
-//! One claim is in flight at a time. It has one of three causes:
+//! One claim is in flight at a time. It is a refill (`refills.rs`), or has one of these causes:
 //!
 //! - **The deque is low.** If the last claim returned fewer jobs than requested, the store is
 //!   nearly empty, so the next one takes only this node's share. Otherwise the next one is sized by
@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ClaimInFlight, Dispatcher, Effect};
+use super::{ClaimInFlight, ClaimPurpose, Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
 use crate::dispatch::bounds::DEQUE_CAPACITY_MAX;
 use crate::dispatch::executor;
@@ -27,6 +27,7 @@ use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
 use crate::store::bounds::SHARED_BATCH_UNITS;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};
+use crate::store::jobs::claims::is_heavy;
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -69,7 +70,7 @@ impl Dispatcher {
         if max > 0 {
             let starts = freed.min(self.free_credits().max(self.urgent_room(priority)));
             let trigger = self.poller.take_trigger();
-            self.send_claim(now, trigger, (max, starts), Some(priority));
+            self.send_claim(now, trigger, (max, starts), ClaimPurpose::Successors(priority));
         } else {
             self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }
@@ -109,11 +110,12 @@ impl Dispatcher {
         }
         if self.poller.is_due(now, is_low && self.may_steal, &self.roles) {
             let trigger = self.poller.take_trigger();
+            self.deque.expect_priority(trigger.priority);
             let starts = self.free_credits().div_ceil(2);
             let max = self.acquire_to_claim(now, trigger, starts);
             if max > 0 {
                 self.may_steal |= !wants_reserved && !self.poller.is_polling_quickly(&self.roles);
-                return self.send_claim(now, trigger, (max, starts), None);
+                return self.send_claim(now, trigger, (max, starts), ClaimPurpose::Work);
             }
             self.poller.decline(now, trigger, &self.roles);
         } else if is_low && self.may_steal {
@@ -198,6 +200,10 @@ impl Dispatcher {
             // the store.
             self.evict_held_up(now, 1);
         }
+        if self.deque.is_heavy() && max > 0 {
+            self.evict_held_up(now, 1);
+        }
+        let max = if self.deque.is_heavy() { 0 } else { max };
         let lacking = self.capacity.lacking(self.taken());
         if lacking > 0 && max > 0 {
             self.evict_held_up(now, lacking);
@@ -210,17 +216,24 @@ impl Dispatcher {
         space.min(max)
     }
 
-    /// Sends a claim for `max` jobs, whose space is already acquired. If the claim is meant to
-    /// reuse the permits of finished jobs, `freed` is the priority of those jobs.
-    fn send_claim(
+    /// Sends a claim for `max` jobs, whose space is already acquired.
+    pub(super) fn send_claim(
         &mut self,
         now: Instant,
         trigger: ClaimTrigger,
         (max, starts): (usize, usize),
-        freed: Option<i16>,
+        purpose: ClaimPurpose,
     ) {
-        let mut except = self.deque.begin_claim();
-        for (jobs, _) in self.exclusions() {
+        let (mut except, opened, need) = if let ClaimPurpose::Refill(refill) = &purpose {
+            let mut except = self.deque.gates().weights();
+            except.tenants.extend(refill.skipped.iter().cloned());
+            (except, &refill.gates[..], max)
+        } else {
+            self.poller.begin_claim();
+            (self.deque.begin_claim(), &[][..], self.need(trigger.priority))
+        };
+        let freed = purpose.freed();
+        for (jobs, _) in self.exclusions_except(opened) {
             match jobs {
                 ExcludedJobs::Tenant(tenant) => _ = except.tenants.insert(tenant),
                 ExcludedJobs::Handler(handler) => _ = except.handlers.insert(handler),
@@ -237,8 +250,9 @@ impl Dispatcher {
             || self.has_hosted()
             || self.roles.mesh_peers() > self.roles.group().len();
         except.yields_except = has_rivals.then(|| self.permit_tracker.overtaken(now));
-        except.reserve = self.affinity.reserve(&self.router, self.need(trigger.priority));
+        except.reserve = self.affinity.reserve(&self.router, need);
         except.chunked = self.chunk_buffer.handlers();
+        except.chunked.extend(self.deque.gates().blocking().iter().cloned());
         except.by_age = freed.is_some() || self.permit_tracker.is_yielding(now);
         let may_start = self.may_start_early(None) && !self.exclusions.last_retries.is_near(now);
         let start = if may_start { starts.min(max) } else { 0 };
@@ -252,12 +266,11 @@ impl Dispatcher {
             need,
             starts,
             trigger,
-            freed,
+            purpose,
             has_exclusions,
             has_completions: self.handover.is_some(),
             goes_first: start == 0 && self.outranks(freed),
         });
-        self.poller.begin_claim();
         let request = ClaimDue { owner, max, start, except: Arc::new(except) };
         let after = self.handover.take().map(|(completions, _)| completions);
         self.effects.push_back(Effect::Claim { request, after });
@@ -296,10 +309,22 @@ impl Dispatcher {
             return self.poller.failed(now);
         };
         let (got, leaves_jobs) = (jobs.len(), self.exclusions.leaves_jobs());
+        let (is_full, freed) = (got >= claim.max || is_heavy(&jobs), claim.purpose.freed());
+        if let ClaimPurpose::Refill(refill) = &claim.purpose {
+            self.deque.refilled(now, refill, (&jobs, is_full), self.capacity.max());
+        }
+        if is_full {
+            self.deque.expect_more(&jobs);
+        }
+        if let ClaimPurpose::Refill(_) = claim.purpose {
+            // A refill skips too many jobs to show what the store has.
+            self.permit_tracker.claimed(now, &jobs);
+            return self.receive(now, jobs, false);
+        }
         let is_small = got == 1 || got < share(self.config.capacity, 0);
-        let fill = match got >= claim.max {
+        let fill = match is_full {
             false => Fill::Short,
-            true if is_small && claim.freed.is_none() && self.is_low() => Fill::Share,
+            true if is_small && freed.is_none() && self.is_low() => Fill::Share,
             true => Fill::Full,
         };
         let is_empty = self.poller.claimed(now, claim.trigger, (&jobs, fill), &self.roles);
@@ -318,7 +343,7 @@ impl Dispatcher {
 
         self.permit_tracker.claimed(now, &jobs);
         let is_reused = !rivals.is_empty() || jobs.iter().any(|job| job.permit == Permit::Scarce);
-        if let Some(priority) = claim.freed.filter(|_| !is_reused) {
+        if let Some(priority) = freed.filter(|_| !is_reused) {
             self.offer_permit(now, Nudge::now(priority));
         }
         self.yield_to(now, rivals);
@@ -362,6 +387,7 @@ impl Dispatcher {
     }
 
     pub(super) fn due_checked(&mut self, now: Instant, upcoming: &Upcoming) {
+        self.deque.expect_priority(upcoming.highest);
         if self.poller.due_checked(now, upcoming, &self.roles)
             && let Some(priority) = upcoming.highest
         {

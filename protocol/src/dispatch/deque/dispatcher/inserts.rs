@@ -128,6 +128,8 @@ impl Dispatcher {
         let may_claim = is_due_here
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
+            && !self.deque.shares().has_stored_from(&spec.tenant, spec.priority)
+            && !self.deque.is_heavy()
             && !self.would_hoard(&spec);
         let may_start = may_claim && spec.may_start_at_once() && self.may_start_early(Some(&spec));
         // An urgent job bypasses the deque, so it needs no space there.
@@ -257,5 +259,5 @@ fn entry(
         permit,
         has_steps: false,
     };
-    DequeEntry { job, owned: true, queued_at: now, stolen: false }
+    DequeEntry { owned: job.spec.key.is_some(), job, queued_at: now, stolen: false }
 }

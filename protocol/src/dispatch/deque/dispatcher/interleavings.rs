@@ -148,7 +148,7 @@ fn kind(input: &Input) -> usize {
         Input::Reports(reports) => match reports[reports.len() - 1] {
             ExecutorReport::Credit { .. } => 19,
             ExecutorReport::Handover { .. } => 20,
-            ExecutorReport::BlockedKinds(_) => 21,
+            ExecutorReport::BlockedKinds(_) | ExecutorReport::AbandonedThreads(_) => 21,
             ExecutorReport::ExclusiveRun(_) => 22,
             ExecutorReport::Requeued(_) => 23,
             ExecutorReport::PermitFreed => 24,

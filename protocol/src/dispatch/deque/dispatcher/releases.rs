@@ -11,6 +11,7 @@ use crate::dispatch::deque::chunk_buffer::ChunkBuffer;
 use crate::dispatch::deque::order::{Deque, DequeEntry};
 use crate::dispatch::deque::permits;
 use crate::dispatch::quarantine;
+use crate::fair::NodeGate;
 use crate::job::obstacle::{Exclusion, Obstacle};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::sort::OrderBy;
@@ -26,7 +27,7 @@ const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why claims are released, which decides who is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ReleaseReason {
+pub(super) enum ReleaseReason {
     /// This node cannot start the jobs.
     Obstacle(Obstacle),
     /// Other jobs need their room in the deque.
@@ -55,8 +56,12 @@ impl Dispatcher {
 
     /// Lists the jobs that this node's claims skip, each with its [obstacle](Self::obstacle).
     pub fn exclusions(&self) -> Vec<Exclusion> {
+        self.exclusions_except(&[])
+    }
+
+    pub(super) fn exclusions_except(&self, gates: &[NodeGate]) -> Vec<Exclusion> {
         let mut list = self.exclusions.list(self.router.peers());
-        list.extend(self.deque.gates().exclusions());
+        list.extend(self.deque.gates().exclusions(gates));
         list
     }
 
@@ -212,7 +217,7 @@ impl Dispatcher {
     }
 
     /// Returns claims to the store, and makes sure that some node claims the jobs again.
-    fn release(&mut self, now: Instant, entries: Vec<(DequeEntry, ReleaseReason)>) {
+    pub(super) fn release(&mut self, now: Instant, entries: Vec<(DequeEntry, ReleaseReason)>) {
         if entries.is_empty() {
             return;
         }
@@ -233,6 +238,9 @@ impl Dispatcher {
                     false
                 }
             };
+            if reason != ReleaseReason::NoRoom {
+                self.deque.give_up(&spec);
+            }
             if claims_again {
                 self.nudge(now, self.owner.node.clone(), Nudge::now(spec.priority));
             }
@@ -253,7 +261,7 @@ impl Dispatcher {
         self.announce_release(now, priority);
     }
 
-    fn announce_release(&mut self, now: Instant, priority: i16) {
+    pub(super) fn announce_release(&mut self, now: Instant, priority: i16) {
         // The delay lets the release reach the store first.
         self.nudge_groups(now, Nudge { priority, due_in: RIVAL_CHECK }, |_, _| true);
     }

@@ -120,7 +120,19 @@ impl Dispatcher {
         self.counters.keyed_jobs += u64::from(job.spec.key.is_some());
         self.counters.keyed_jobs_on_owner += u64::from(job.spec.key.is_some() && owned);
         let (generation, is_limited) = (self.owner.generation, self.deque.has_limits(&job.spec));
-        Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited }
+        let is_contended = self.deque.is_contended(now, &job.spec, self.pace.slots);
+        let needs_thread = self.deque.gates().needs_thread(&job.spec.handler);
+        Assignment {
+            job,
+            generation,
+            waited,
+            stolen,
+            is_urgent,
+            has_credit,
+            is_limited,
+            is_contended,
+            needs_thread,
+        }
     }
 
     // The start budget.
@@ -138,7 +150,10 @@ impl Dispatcher {
                 // up to date only if no request in flight starts jobs.
                 let is_charged = self.budget.starting_since().is_none();
                 let has_room = is_charged && !shares.must_leave_room(&job.tenant);
-                !self.deque.has_limits(job) && (has_room || !shares.may_crowd(&job.tenant))
+                let has_thread = is_charged || !self.deque.gates().needs_thread(&job.handler);
+                !self.deque.has_limits(job)
+                    && has_thread
+                    && (has_room || !shares.may_crowd(&job.tenant))
             }
         };
         is_unrestricted && !self.budget.has_suspect() && !self.exclusions.quarantine.is_diverting()
@@ -229,6 +244,7 @@ impl Dispatcher {
                 self.exclusions.blocking = blocking;
                 self.release_excluded(now);
             }
+            ExecutorReport::AbandonedThreads(count) => self.deque.set_abandoned_threads(now, count),
             ExecutorReport::ExclusiveRun(is_active) => {
                 if !is_active {
                     self.poller.nudged(now, Nudge::WAKE, &self.roles);

@@ -331,6 +331,8 @@ fn each_credit_sends_one_job_to_the_executor_with_its_waiting_time() {
     credit(&mut it, at_ms(25), 2);
     let run = executor::Input::Run(Assignment {
         is_limited: false,
+        is_contended: false,
+        needs_thread: false,
         job: job(1),
         generation: Generation(1),
         waited: Duration::from_millis(15),

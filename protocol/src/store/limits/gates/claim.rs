@@ -18,15 +18,16 @@ use super::meter::{GateUsage, Meter};
 use super::rivals::{Rivals, WaitingJobs};
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
-use crate::id::QueueName;
+use crate::id::{QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::{CollectOrdered, OrderBy};
-use crate::store::bounds::{CLAIM_MAX, NUMBER_MAX};
+use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
+use crate::store::limits::turns::KeyRound;
 use crate::time::micros;
 
 /// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
@@ -77,10 +78,15 @@ pub trait GatedJobs: WaitingJobs {
     /// Parks a queued job.
     fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
 
-    /// Unparks at most `max` jobs of the wake's limit key and lane, by priority and then by age.
-    /// Sets their affinity to the claiming node: a node claims its own jobs first, so these would
-    /// otherwise come last. Returns how many jobs were unparked, and whether any remain parked.
-    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Self::Error>;
+    /// Makes a parked job queued, with affinity to the claiming node. Otherwise the job's owner would
+    /// have to claim it, and the permit would be idle meanwhile.
+    fn unpark(&mut self, seq: u64) -> Result<(), Self::Error>;
+
+    /// Returns the last tenant, by name, with parked jobs of this priority.
+    fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, Self::Error>;
+
+    /// See [`KeyRounds::replace`](crate::store::limits::turns::KeyRounds::replace).
+    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound>;
 
     /// Lists the lanes that have queued jobs.
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
@@ -128,6 +134,7 @@ pub fn claim<S: GatedJobs>(
         wakes: BTreeMap::new(),
         rivals: Rivals::default(),
         taken: Vec::new(),
+        bytes: 0,
     };
     let mut backlogs = claim.unpark()?;
     if rules.has_scope(LimitScope::Queue) || rules.has_scope(LimitScope::Handler) {
@@ -152,6 +159,8 @@ struct GatedClaim<'a, S> {
     wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
+    /// The size of the taken jobs' arguments.
+    bytes: usize,
 }
 
 struct TakenJob {
@@ -176,13 +185,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
             let key = Some(&*wake.key).filter(|key| !key.is_empty());
             let gate = self.meter.read(self.store, Names([key, None, None, None]))?;
-            let reading = gate.first().map(|at| &self.meter.readings[*at]);
-            let room = reading.map_or(u64::MAX, GateUsage::room);
+            let room = gate.first().map_or(u64::MAX, |at| self.meter.readings[*at].room());
             let mut unparked = 0;
             if room > 0 {
                 let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
                 let has_more;
-                (unparked, has_more) = self.store.unpark(&wake, max)?;
+                (unparked, has_more) = self.unpark_turn(&wake, max)?;
                 budget -= unparked;
                 if !has_more {
                     self.store.remove_wake(&wake)?;
@@ -191,7 +199,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 let backlog = |&gate| ParkedBacklog { wake: wake.clone(), gate, unparked };
                 backlogs.extend(gate.first().filter(|_| unparked > 0).map(backlog));
             }
-            let at_ms = match reading {
+            let at_ms = match gate.first().map(|at| &self.meter.readings[*at]) {
                 Some(reading) if room == unparked as u64 => {
                     opens_at(reading, unparked as u64, self.now_ms)
                 }
@@ -202,6 +210,38 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             }
         }
         Ok(backlogs)
+    }
+
+    /// Unparks at most `max` jobs of the wake's limit key and lane, beginning with the tenant whose
+    /// [turn](crate::store::limits::turns) it is. Returns their number, and whether any remain parked.
+    fn unpark_turn(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), S::Error> {
+        let Wake { lane, key, .. } = wake;
+        let mut firsts = self.store.parked(lane, key, None, max + 1)?;
+        let (unparked, has_more) = (firsts.len().min(max), firsts.len() > max);
+        let Some(((Reverse(priority), ..), first)) = firsts.first().cloned().filter(|_| max > 0)
+        else {
+            return Ok((0, has_more));
+        };
+        let (mut jobs, mut round) = (Vec::new(), None);
+        if let Some(KeyRound { served, last }) = self.store.replace_round(wake, None) {
+            jobs = self.store.parked(lane, key, Some((priority, &served)), max)?;
+            round = jobs
+                .first()
+                .filter(|(_, next)| *next <= last)
+                .map(|(_, next)| (next.clone(), last));
+        }
+        if let Some((next, _)) = &round {
+            firsts.retain(|((level, ..), tenant)| level.0 < priority || tenant < next);
+        } else {
+            jobs.clear();
+            round = self.store.last_parked(wake, priority)?.map(|last| (first, last));
+        }
+        let round = round.filter(|(served, last)| served < last);
+        self.store.replace_round(wake, round.map(|(served, last)| KeyRound { served, last }));
+        for ((.., seq), _) in jobs.into_iter().chain(firsts).take(max) {
+            self.store.unpark(seq)?;
+        }
+        Ok((unparked, has_more))
     }
 
     /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
@@ -217,7 +257,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             if !(has_skipped_tenants && is_unused) || self.taken.len() == self.max || max == 0 {
                 continue;
             }
-            let (more, has_more) = self.store.unpark(&wake, max)?;
+            let (more, has_more) = self.unpark_turn(&wake, max)?;
             (budget, has_unparked) = (budget - more, true);
             match has_more {
                 true => backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + max }),
@@ -263,7 +303,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 } else if self.taken.len() < self.max {
                     self.store.take(seq, &mut job)?;
                     gates.iter().for_each(|at| self.meter.readings[*at].add(false));
+                    self.bytes += job.spec.arguments.len();
                     self.taken.push(TakenJob { seq, job, gates });
+                    if self.bytes >= CLAIM_BYTES_MAX {
+                        self.max = self.taken.len();
+                        break;
+                    }
                     if let Some(reserve) = &mut self.except.reserve {
                         reserve.need = reserve.need.saturating_sub(1);
                     }
@@ -282,7 +327,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
         };
         let last = self.taken.iter().rfind(closes_lane).or(self.taken.last());
-        if let Some(last) = last.filter(|_| refused > 0) {
+        if let Some(last) = last.filter(|_| refused > 0 || self.bytes >= CLAIM_BYTES_MAX) {
             self.store.resume_after(&last.job.spec);
         }
         Ok(())

@@ -30,13 +30,15 @@ pub trait WaitingJobs: GateRows {
     /// Each lane is paired with whether the claiming node serves it.
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Self::Error>;
 
-    /// Returns the first `max` parked jobs of a limit key in a lane.
+    /// Returns the first `max` parked jobs of a limit key in a lane, by priority, tenant and age. With
+    /// `after`, only the jobs of that priority and of later tenants count.
     fn parked(
         &self,
         lane: &HandlerQueue,
         key: &str,
+        after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> Result<Vec<JobSortKey>, Self::Error>;
+    ) -> Result<Vec<(JobSortKey, Tenant)>, Self::Error>;
 
     /// Returns the result of [`first_queued`] for a lane.
     fn queued(
@@ -130,7 +132,9 @@ fn find<S: WaitingJobs>(
             except.handlers.contains(&lane.handler) || except.queues.contains(&lane.queue);
         let sort_keys = match scope {
             _ if (is_served && !is_excluded) || overtaken.contains(&lane) => continue,
-            LimitScope::Key => store.parked(&lane, name, max)?,
+            LimitScope::Key => {
+                store.parked(&lane, name, None, max)?.into_iter().map(|(job, _)| job).collect()
+            }
             LimitScope::Tenant => store.queued(&lane, Tenant::new(name).ok().as_ref(), max)?,
             LimitScope::Queue if queue_name(lane.queue.as_ref()) != &**name => continue,
             LimitScope::Handler if lane.handler.as_str() != &**name => continue,

@@ -86,7 +86,7 @@ impl JobTable {
             CensusPart::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
             CensusPart::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),
             CensusPart::Overdue | CensusPart::Distant => Box::new(timed()),
-            CensusPart::Parked => Box::new(lots.flatten().map(|(_, _, seq)| *seq)),
+            CensusPart::Parked => Box::new(lots.flatten().map(|(.., seq)| *seq)),
             CensusPart::Later => {
                 let parked: usize = lots.map(BTreeSet::len).sum();
                 let behind = self.behind.get(of).into_iter().flat_map(move |behind| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobState};
-use crate::store::bounds::CLAIM_MAX;
+use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::affinity::Claimed;
@@ -44,7 +44,16 @@ impl JobTable {
         let claimed = if self.gates.are_in_use() {
             self.claim_gated(now, m, &handlers)
         } else {
-            let seqs = self.select(now, m, &handlers, &BTreeSet::new());
+            let (mut seqs, mut bytes) = (self.select(now, m, &handlers, &BTreeSet::new()), 0);
+            let is_last = |seq: &u64| {
+                bytes += self.rows[seq].spec.arguments.len();
+                bytes >= CLAIM_BYTES_MAX
+            };
+            if let Some(last) = seqs.iter().position(is_last) {
+                seqs.truncate(last + 1);
+                let spec = &self.rows[&seqs[last]].spec;
+                self.rotation.resume_after(spec.priority, &spec.tenant, now.monotonic_ms);
+            }
             Claimed { jobs: self.claim_rows(now, m, seqs, m.start), ..Claimed::default() }
         };
         Ok(Claimed { left: self.rotation.end_claim(), ..claimed })

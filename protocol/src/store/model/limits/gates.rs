@@ -1,7 +1,9 @@
 //! Implements mesh-wide limits for the in-memory table.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ use crate::store::limits::gates::{
     WaitingJobs, Wake, first_queued,
 };
 use crate::store::limits::rules::LimitScope;
+use crate::store::limits::turns::KeyRound;
 use crate::store::model::JobTable;
 use crate::time::micros;
 
@@ -138,10 +141,16 @@ impl WaitingJobs for TableClaim<'_> {
         &self,
         lane: &HandlerQueue,
         key: &str,
+        after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> Result<Vec<JobSortKey>, Infallible> {
-        let parked = self.table.gates.parked.get(&(lane.clone(), key.into()));
-        Ok(parked.into_iter().flatten().take(max).copied().collect())
+    ) -> Result<Vec<(JobSortKey, Tenant)>, Infallible> {
+        let Some(parked) = self.table.gates.parked.get(&(lane.clone(), key.into())) else {
+            return Ok(Vec::new());
+        };
+        let from = after.map(|(priority, of)| (Reverse(priority), of.clone(), u64::MAX, u64::MAX));
+        let jobs = parked.range((from.map_or(Unbounded, Excluded), Unbounded)).take(max);
+        let jobs = jobs.take_while(|job| after.is_none_or(|(priority, _)| job.0.0 == priority));
+        Ok(jobs.cloned().map(|(level, of, due_ms, seq)| ((level, due_ms, seq), of)).collect())
     }
 
     fn queued(
@@ -188,17 +197,22 @@ impl GatedJobs for TableClaim<'_> {
         Ok(())
     }
 
-    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Infallible> {
-        let lane_key = (wake.lane.clone(), wake.key.clone());
-        let Ok(parked) = self.parked(&wake.lane, &wake.key, max);
-        let seqs: Vec<u64> = parked.iter().map(|(.., seq)| *seq).collect();
-        for &seq in &seqs {
-            self.table.change(seq, |row| {
-                row.state = JobState::Queued;
-                row.affinity = self.request.owner.node.clone();
-            });
-        }
-        Ok((seqs.len(), self.table.gates.parked.contains_key(&lane_key)))
+    fn unpark(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.change(seq, |row| {
+            row.state = JobState::Queued;
+            row.affinity = self.request.owner.node.clone();
+        });
+        Ok(())
+    }
+
+    fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, Infallible> {
+        let parked = self.table.gates.parked.get(&(wake.lane.clone(), wake.key.clone()));
+        let last = parked.and_then(|jobs| jobs.iter().rfind(|job| job.0.0 == priority));
+        Ok(last.map(|job| job.1.clone()))
+    }
+
+    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound> {
+        self.table.rotation.key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {

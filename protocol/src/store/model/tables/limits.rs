@@ -7,14 +7,18 @@ use std::sync::Arc;
 use super::jobs::TableRow;
 use super::sets::remove_from;
 use super::wakes::WakeIndex;
+use crate::id::Tenant;
 use crate::job::JobSpec;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
-use crate::store::limits::gates::{Bucket, Gate, JobSortKey, Rules};
+use crate::store::limits::gates::{Bucket, Gate, Rules};
 
 /// A lane and a limit key.
 pub(crate) type LaneKey = (HandlerQueue, Arc<str>);
+
+/// The priority, tenant, due time and seq of a parked job.
+pub(crate) type ParkedJob = (Reverse<i16>, Tenant, u64, u64);
 
 /// The table's state of mesh-wide limits.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +27,7 @@ pub(crate) struct LimitState {
     pub(crate) buckets: BTreeMap<Gate, Bucket>,
     /// The buckets by the time at which they are full.
     pub(crate) filling: BTreeSet<(u64, Gate)>,
-    pub(crate) parked: BTreeMap<LaneKey, BTreeSet<JobSortKey>>,
+    pub(crate) parked: BTreeMap<LaneKey, BTreeSet<ParkedJob>>,
     pub(crate) wakes: WakeIndex,
 }
 
@@ -67,7 +71,7 @@ impl LimitState {
     }
 }
 
-fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, JobSortKey)> {
+fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, ParkedJob)> {
     let lane_key = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
-    Some((lane_key, (Reverse(row.spec.priority), row.due.ms, seq)))
+    Some((lane_key, (Reverse(row.spec.priority), row.spec.tenant.clone(), row.due.ms, seq)))
 }

@@ -56,6 +56,19 @@ pub(super) async fn idle_node_can_claim_a_reserved_job_only_after_the_reservatio
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [3, 4].map(|n| (id(n), 1, 1)));
 }
 
+pub(super) async fn affinity_reorders_only_jobs_with_a_key_and_only_within_a_window(t: Subject) {
+    let [a, _] = register(&t.store, ["a", "b"]).await;
+    let window = ClaimFilter::default().affinity_window().unwrap();
+    insert(&t.store, &a, vec![unclaimed(spec(1), "gone"), unclaimed(spec(2), "a")]).await;
+    t.clock.advance(window);
+    insert(&t.store, &a, vec![keyed(3, "k", "b"), keyed(4, "l", "a")]).await;
+    t.clock.advance(WAIT);
+    insert(&t.store, &a, vec![keyed(5, "l", "a")]).await;
+    let claimed = claim_due(&t.store, &a, 3).await;
+    assert_eq!(brief(&claimed), [4, 1, 2].map(|n| (id(n), 1, 1)));
+    assert_eq!(brief(&claim_due(&t.store, &a, 3).await), [5, 3].map(|n| (id(n), 1, 1)));
+}
+
 pub(super) async fn jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants(
     t: Subject,
 ) {

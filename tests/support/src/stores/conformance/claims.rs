@@ -20,7 +20,7 @@ use super::fixtures::*;
 pub(super) async fn jobs_are_claimed_in_order_of_priority_and_then_affinity(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let job = |n, priority, affinity| {
-        let spec = JobSpec { priority, ..spec(n) };
+        let spec = JobSpec { priority, key: Some("k".into()), ..spec(n) };
         unclaimed(spec, affinity)
     };
     insert(&t.store, &a, vec![job(1, 0, "b"), job(2, 0, "a")]).await;
@@ -329,8 +329,24 @@ pub(super) async fn claim_serves_tenants_by_weight(t: Subject) {
     assert!((16..=19).contains(&heavy), "{heavy} of 24");
 }
 
+pub(super) async fn claim_ends_at_its_size_limit_and_the_next_continues_the_round(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for n in 0..24 {
+        let arguments = "1".repeat(bounds::CLAIM_BYTES_MAX / 8).into();
+        let tenant = format!("t{:02}", n % 12).parse().unwrap();
+        insert(&t.store, &a, vec![unclaimed(JobSpec { arguments, tenant, ..spec(n) }, "a")]).await;
+    }
+    for first in [0, 8, 16] {
+        let expected: Vec<_> = (first..first + 8).map(id).collect();
+        assert_eq!(ids(&claim_due(&t.store, &a, 100).await), expected);
+    }
+}
+
 fn of_tenant(n: u64, tenant: &str, affinity: &str) -> NewJob {
-    unclaimed(JobSpec { tenant: tenant.parse().unwrap(), ..spec(n) }, affinity)
+    unclaimed(
+        JobSpec { tenant: tenant.parse().unwrap(), key: Some("k".into()), ..spec(n) },
+        affinity,
+    )
 }
 
 fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {

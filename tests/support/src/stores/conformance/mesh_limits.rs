@@ -517,6 +517,44 @@ pub(super) async fn tenants_share_a_limit_round_robin(t: Subject) {
     assert_eq!(of_y, 5);
 }
 
+pub(super) async fn turn_of_a_skipped_tenant_at_a_limit_key_goes_to_the_next(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, [keyed(0)]).await;
+    let mut jobs = run(&t, &a, 9).await;
+    store(&t, (1..=304).map(|n| with_key(of_tenant(n, if n <= 300 { "x" } else { "y" }), "k")))
+        .await;
+    assert_eq!(take(&t, &a).await, [0; 0]);
+    for n in 301..=304 {
+        complete(&t, &jobs).await;
+        let except =
+            ClaimFilter { tenants: ["x".parse().unwrap()].into(), ..ClaimFilter::default() };
+        let request = ClaimDue { owner: a.clone(), max: 9, start: 9, except: except.into() };
+        jobs = ask(&t.store, request).await.unwrap();
+        assert_eq!(numbers(&jobs), [n]);
+    }
+}
+
+pub(super) async fn tenants_take_turns_at_a_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, (0..40).map(|n| with_key(of_tenant(n, "y"), "k"))).await;
+    let mut jobs = run(&t, &a, 16).await;
+    t.clock.advance(SECOND);
+    store(&t, (40..50).map(|n| with_key(of_tenant(n, ["x", "z"][n as usize % 2]), "k"))).await;
+    let mut order = String::new();
+    for n in 50..59 {
+        // A stream of new tenants does not prolong a round.
+        store(&t, [with_key(of_tenant(n, &format!("zz{n}")), "k")]).await;
+        complete(&t, &jobs).await;
+        jobs = run(&t, &a, 16).await;
+        assert_eq!(jobs.len(), 1);
+        order += jobs[0].spec.tenant.as_str();
+        order += " ";
+    }
+    assert_eq!(order, "x y z zz50 x y z zz51 zz52 ");
+}
+
 pub(super) async fn every_tenant_gets_its_permit_even_if_many_limit_keys_also_apply(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, LimitTarget::tenant("*"), Some(at_once(1))).await;

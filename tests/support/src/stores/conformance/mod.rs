@@ -163,6 +163,7 @@ cases! {
     }
     affinity {
         idle_node_can_claim_a_reserved_job_only_after_the_reservation_expires,
+        affinity_reorders_only_jobs_with_a_key_and_only_within_a_window,
         jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants,
         tenant_without_a_claimable_job_does_not_make_a_node_take_reserved_jobs,
         actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key,
@@ -181,6 +182,7 @@ cases! {
         only_the_running_attempt_of_a_job_can_record_progress,
         claim_skips_tenants_and_handlers_at_a_limit,
         claim_serves_tenants_by_weight,
+        claim_ends_at_its_size_limit_and_the_next_continues_the_round,
         tenants_take_turns_in_a_claim_regardless_of_the_affinity_of_their_jobs,
         new_tenants_cannot_starve_a_tenant_whose_name_sorts_first,
         claim_reports_how_long_each_job_was_due,
@@ -415,6 +417,8 @@ cases! {
         insert_claims_no_job_if_the_batch_exceeds_half_of_a_limit,
         jobs_in_a_paused_queue_do_not_block_other_jobs_with_the_same_limit_key,
         tenants_share_a_limit_round_robin,
+        tenants_take_turns_at_a_limit_key,
+        turn_of_a_skipped_tenant_at_a_limit_key_goes_to_the_next,
         every_tenant_gets_its_permit_even_if_many_limit_keys_also_apply,
         many_queues_at_their_limits_delay_no_other_queue,
         queue_at_its_cap_does_not_block_other_queues_that_use_the_same_limit_key,

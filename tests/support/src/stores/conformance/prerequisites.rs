@@ -158,7 +158,7 @@ pub(super) async fn insert_immediately_resolves_prerequisites_that_are_finished_
     let failed = || Some(Recorded::DependencyFailed);
     assert_eq!(recorded(&t, [4, 5, 6]).await, [failed(), failed(), failed()]);
     let free: Vec<_> = claim_due(&t.store, &a, 9).await.iter().map(|job| job.spec.id).collect();
-    assert_eq!(free, [3, 7, 20].map(id));
+    assert_eq!(free, [20, 3, 7].map(id));
     start(&t.store, &a, vec![claim(20, 1)]).await;
     finish(&t.store, vec![succeeded(20, 1)]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(9), 1, 1)]);

@@ -127,7 +127,7 @@ pub(super) async fn reassigning_a_retry_to_another_node_requires_the_current_fen
         reassigned: vec![(claim(1, 7), b.node.clone()), (claim(2, 1), b.node.clone())],
     };
     assert_eq!(ask(&t.store, finish).await.unwrap(), [true, true]);
-    assert_eq!(brief(&claim_due(&t.store, &b, 1).await), [(id(2), 2, 2)]);
-    let first = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
-    assert_eq!(first.affinity, a.node);
+    for (job, node) in [(id(1), a.node), (id(2), b.node)] {
+        assert_eq!(ask(&t.store, ReadJob { job }).await.unwrap().unwrap().affinity, node);
+    }
 }

@@ -45,7 +45,7 @@ BEGIN
     RETURN chosen[1:kept];
 END $$;
 
--- Lists the jobs with a key among the oldest `most` of each range and lane that a node may claim. `ages_ms`
+-- Lists the oldest `most` jobs with a key of each range and lane that a node may claim. `ages_ms`
 -- bounds the search, which would otherwise step over the index entries that an old snapshot keeps.
 CREATE OR REPLACE FUNCTION meshwork.keyed_jobs(
     name text, nodes text[], levels smallint[], tenants text[], ages_ms bigint[], most integer
@@ -61,13 +61,13 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off {INDEX_ORDER}
         WHERE m.id = keyed_jobs.name AND (h.queue = '' OR meshwork.may_claim(h.queue, p.paused, m.queues)) OFFSET 0
     ) lane
     CROSS JOIN LATERAL (
-        SELECT s.id, s.has_key, s.due_ms, s.seq FROM meshwork.job_states s
-        WHERE s.state = {QUEUED} AND s.handler = lane.handler AND s.affinity = n.seq AND s.priority = u.level
+        SELECT s.id, s.due_ms, s.seq FROM meshwork.job_states s
+        WHERE s.state = {QUEUED} AND s.has_key AND s.handler = lane.handler AND s.affinity = n.seq AND s.priority = u.level
             AND s.tenant = u.tenant AND s.due_ms >= (SELECT c.steady_ms FROM meshwork.clock() c) - u.age_ms - 1000
             AND meshwork.may_claim(s.queue, lane.paused, lane.queues)
         ORDER BY s.due_ms, s.seq LIMIT most
     ) o
-    CROSS JOIN LATERAL (SELECT j.handler, j.key, j.queue FROM meshwork.jobs j WHERE o.has_key AND j.id = o.id OFFSET 0) j
+    CROSS JOIN LATERAL (SELECT j.handler, j.key, j.queue FROM meshwork.jobs j WHERE j.id = o.id OFFSET 0) j
     WHERE j.key IS NOT NULL
     ORDER BY u.nth, o.due_ms, o.seq
 $$;

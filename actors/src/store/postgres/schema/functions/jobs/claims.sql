@@ -42,12 +42,12 @@ CREATE TYPE meshwork.candidate AS (
     is_reserved boolean
 );
 
--- Locks the oldest jobs of a range. If `own_from` is a position, as [due_ms, seq], the jobs from there on that have the
--- caller's affinity come first. A job that SQL enqueued for another node after `fresh_ms` is left to that node,
--- and so is a reserved job that became due after `reserved_ms`.
+-- Locks the oldest jobs of a range. If `own_from` is a position, as [due_ms, seq], the jobs from there up to
+-- `own_until_ms` that have a key and the caller's affinity come first. A job that SQL enqueued for another node after
+-- `fresh_ms` is left to that node, and so is a reserved job that became due after `reserved_ms`.
 CREATE OR REPLACE FUNCTION meshwork.lock_oldest(
-    me meshwork.caller, r meshwork.range, level smallint, own_from bigint[], most integer, fresh_ms bigint,
-    reserved_ms bigint, skips_suspects boolean
+    me meshwork.caller, r meshwork.range, level smallint, own_from bigint[], own_until_ms bigint, most integer,
+    fresh_ms bigint, reserved_ms bigint, skips_suspects boolean
 ) RETURNS meshwork.candidate[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     own meshwork.candidate[] := '{}';
@@ -55,8 +55,8 @@ BEGIN
     IF own_from IS NOT NULL THEN
         own := ARRAY(
             SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, false)::meshwork.candidate FROM meshwork.job_states s
-            WHERE s.state = {QUEUED} AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
-                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2])
+            WHERE s.state = {QUEUED} AND s.has_key AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
+                AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2]) AND s.due_ms <= own_until_ms
                 AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
             ORDER BY s.due_ms, s.seq LIMIT most FOR NO KEY UPDATE SKIP LOCKED
         );
@@ -156,8 +156,10 @@ CREATE TYPE meshwork.claim AS (
     jobs bytea[],
     -- The entries of `fresh` and `reserved`.
     others text[],
-    -- Whether the claim has ended because the node needs no more reserved jobs.
+    -- Whether the claim has ended because the node needs no more reserved jobs, or because of `bytes`.
     has_enough boolean,
+    -- The size of the jobs' arguments. It is not counted in a claim that is too small to exceed the limit.
+    bytes bigint,
     -- Null if there has never been a mesh-wide limit.
     gating meshwork.gating
 );
@@ -180,13 +182,16 @@ DECLARE
     END;
     rounds integer := CASE WHEN resumes THEN 1 ELSE room END;
     r meshwork.range;
+    -- Maps each tenant to the due time of its oldest job. Null if there is only one range.
+    oldest_ms jsonb;
     quota integer;
     locked meshwork.candidate[];
 BEGIN
     tenants := 1;
     IF cardinality(ranges) > 1 THEN
-        SELECT count(*), max(t.tenant), least(rounds, (room - 1) / sum(meshwork.weight(request, t.tenant)) + 1)
-        INTO tenants, last_tenant, rounds FROM (SELECT DISTINCT tenant FROM unnest(ranges)) t;
+        SELECT count(*), max(t.tenant), least(rounds, (room - 1) / sum(meshwork.weight(request, t.tenant)) + 1),
+            jsonb_object_agg(t.tenant, t.from_ms)
+        INTO tenants, last_tenant, rounds, oldest_ms FROM (SELECT tenant, min(from_ms) AS from_ms FROM unnest(ranges) GROUP BY 1) t;
     END IF;
     FOR nth IN 1..cardinality(ranges) LOOP
         r := ranges[nth];
@@ -194,6 +199,7 @@ BEGIN
         locked := meshwork.lock_oldest(
             me, r, level, CASE WHEN NOT is_own_first THEN NULL WHEN search.floors IS NULL THEN ARRAY[r.from_ms, r.from_seq]
                 ELSE meshwork.own_from(search, r, level) END,
+            meshwork.after(coalesce((oldest_ms -> r.tenant)::bigint, r.from_ms), (request -> 'window_ms')::bigint),
             quota, fresh_ms, reserved_ms, request ? 'skips_suspects'
         );
         chosen := chosen || locked;
@@ -219,6 +225,20 @@ BEGIN
     END IF;
 END $$;
 
+-- Drops the jobs that follow the one with which the claim's `bytes` reach their limit.
+CREATE OR REPLACE FUNCTION meshwork.within_bytes(INOUT chosen meshwork.candidate[], INOUT bytes bigint) LANGUAGE plpgsql AS $$
+DECLARE
+    sizes integer[] := ARRAY(SELECT (SELECT octet_length(j.arguments) FROM meshwork.jobs j WHERE j.id = c.id) FROM unnest(chosen) c);
+BEGIN
+    FOR nth IN 1..cardinality(sizes) LOOP
+        bytes := bytes + sizes[nth];
+        IF bytes >= {CLAIM_BYTES_MAX} THEN
+            chosen := chosen[1:nth];
+            RETURN;
+        END IF;
+    END LOOP;
+END $$;
+
 -- Claims jobs of one priority until the claim has `most`. Tenants take turns, each with as many jobs as its weight.
 CREATE OR REPLACE FUNCTION meshwork.claim_level(
     me meshwork.caller, request jsonb, first_stamp bigint, nths integer[], level smallint, is_own_first boolean,
@@ -234,6 +254,7 @@ DECLARE
     choice record;
     chosen meshwork.candidate[];
     passed record;
+    fitting record;
     urgent_first meshwork.candidate[];
     last_served text;
 BEGIN
@@ -273,6 +294,15 @@ BEGIN
             urgent_first := passed.urgent_first;
             CONTINUE WHEN chosen = '{}';
         END IF;
+        IF cardinality(chosen) > 0 AND (request -> 'max')::integer > {LARGEST_JOBS_PER_CLAIM} THEN
+            fitting := meshwork.within_bytes(chosen, claim.bytes);
+            claim.bytes := fitting.bytes;
+            IF claim.bytes >= {CLAIM_BYTES_MAX} THEN
+                chosen := fitting.chosen;
+                urgent_first := NULL;
+                claim.has_enough := true;
+            END IF;
+        END IF;
         IF cardinality(chosen) > 0 THEN
             claim.jobs := claim.jobs || meshwork.claim_locked(
                 me, first_stamp + cardinality(claim.jobs), coalesce(urgent_first, chosen),
@@ -280,7 +310,9 @@ BEGIN
             );
             EXIT WHEN most - cardinality(claim.jobs) = room;
             last_served := (chosen[cardinality(chosen)]).tenant;
-            IF resumed IS NOT NULL OR cardinality(claim.jobs) = most AND (choice.tenants >= room OR last_served <> choice.last_tenant) THEN
+            IF resumed IS NOT NULL OR claim.bytes >= {CLAIM_BYTES_MAX}
+                OR cardinality(claim.jobs) = most AND (choice.tenants >= room OR last_served <> choice.last_tenant)
+            THEN
                 resumed := jsonb_build_array(last_served, coalesce(resumed -> 1, to_jsonb(me.steady_ms)));
             END IF;
         END IF;
@@ -374,14 +406,14 @@ BEGIN
         search := meshwork.narrow(search, request);
         highest := meshwork.next_level(search, 32768, true);
     END IF;
-    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, false, gating);
+    claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, false, 0, gating);
 
     -- Every eighth claim takes one job from the other end, so that no job starves.
     IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
         claim := meshwork.claim_last_in_order(me, request, first_stamp, claim);
     END IF;
     WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most LOOP
-        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, NOT request ? 'by_age', most, claim);
+        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, request ? 'window_ms', most, claim);
         EXIT WHEN cardinality(claim.jobs) = most OR claim.has_enough;
         highest := meshwork.next_level(claim.search, highest.level, true);
     END LOOP;

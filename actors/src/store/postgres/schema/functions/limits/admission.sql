@@ -313,6 +313,7 @@ BEGIN
     END IF;
     memory := jsonb_build_object(
         'turns', CASE WHEN pg_column_size(gating.turns) > 8192 THEN '{}' ELSE gating.turns END,
+        'key_rounds', CASE WHEN pg_column_size(gating.key_rounds) > 16384 THEN '{}' ELSE gating.key_rounds END,
         'is_tight', (gating.is_tight OR gating.turns <> '{}') AND me.limit_scopes & {KEYLESS_LIMITS} > 0,
         'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
     );

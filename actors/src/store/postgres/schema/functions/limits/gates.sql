@@ -100,6 +100,8 @@ CREATE TYPE meshwork.gating AS (
     wakes jsonb,
     -- Maps 'PRIORITY LABEL' of a reached queue or handler limit to [tenant that got the last permit, began_ms].
     turns jsonb,
+    -- Maps 'LANE KEY' of a backlog with several tenants to [tenant that had the last turn, last tenant of the round].
+    key_rounds jsonb,
     -- Whether the last claim came close to the limit of a tenant, queue or handler.
     is_tight boolean,
     -- The queues that have no room. A shared lane cannot be skipped for them.
@@ -126,7 +128,8 @@ CREATE TYPE meshwork.gating AS (
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
 LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
-        pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'turns', '{}'), (memory -> 'is_tight' = 'true') IS TRUE,
+        pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'turns', '{}'), coalesce(memory -> 'key_rounds', '{}'),
+        (memory -> 'is_tight' = 'true') IS TRUE,
         '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}'
     )::meshwork.gating
 $$;

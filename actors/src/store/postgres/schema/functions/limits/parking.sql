@@ -147,9 +147,43 @@ BEGIN
     ) w;
 END $$;
 
--- Offers the first jobs of the backlogs that were found, as many as their keys have room for, and gives them the
--- caller's affinity. It passes over up to 256 jobs of a backlog that the claim could not take for another reason. Jobs
--- whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
+-- Lists the parked and offered jobs of a backlog. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.parked_jobs(b meshwork.backlog) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
+    SELECT * FROM meshwork.job_states s
+    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
+$$;
+
+-- Lists the first jobs of a backlog in the order of a turn: up to `most` each of the tenant `served`, of the tenants after it, of
+-- those before it, and of the priorities below `level`.
+CREATE OR REPLACE FUNCTION meshwork.in_turn(b meshwork.backlog, level smallint, served text, most integer)
+RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
+    (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant = served ORDER BY s.due_ms, s.seq LIMIT most)
+    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant > served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
+    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant < served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
+    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most)
+$$;
+
+-- Finds the highest priority of a backlog, the tenant whose turn it is, and the last tenant of the round. `round` is an entry of
+-- `gating.key_rounds`. `store::limits::turns` in `meshwork-protocol` is the specification.
+CREATE OR REPLACE FUNCTION meshwork.next_turn(b meshwork.backlog, round jsonb, OUT level smallint, OUT served text, OUT last text)
+LANGUAGE plpgsql {INDEX_ORDER} AS $$
+DECLARE
+    successor text;
+BEGIN
+    SELECT s.priority, s.tenant INTO level, served FROM meshwork.parked_jobs(b) s ORDER BY s.priority DESC, s.tenant LIMIT 1;
+    IF round IS NOT NULL THEN
+        SELECT s.tenant, round ->> 1 INTO successor, last FROM meshwork.parked_jobs(b) s
+        WHERE s.priority = level AND s.tenant > round ->> 0 AND s.tenant <= round ->> 1 ORDER BY s.tenant LIMIT 1;
+        served := coalesce(successor, served);
+    END IF;
+    IF successor IS NULL THEN
+        SELECT s.tenant INTO last FROM meshwork.parked_jobs(b) s WHERE s.priority = level ORDER BY s.tenant DESC LIMIT 1;
+    END IF;
+END $$;
+
+-- Offers jobs of the backlogs that were found, as many as their keys have room for, and gives them the caller's affinity. It
+-- begins with the tenant whose turn it is, and passes over up to 256 jobs of a backlog that the claim could not take for
+-- another reason. Jobs whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
 CREATE OR REPLACE FUNCTION meshwork.unpark(
     me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
 ) LANGUAGE plpgsql AS $$
@@ -168,22 +202,22 @@ BEGIN
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM (
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
-                    SELECT DISTINCT * FROM (
-                        SELECT s.tenant, s.queue FROM meshwork.job_states s
-                        WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-                        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT 257
-                    ) s
+                    SELECT DISTINCT s.tenant, s.queue
+                    FROM meshwork.next_turn(b, gating.key_rounds -> (b.lane || ' ' || b.key)) t, meshwork.in_turn(b, t.level, t.served, 257) s
                 ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
     END IF;
     FOR r IN
         WITH b AS MATERIALIZED (
-            SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler,
-                CASE WHEN g.label IS NULL THEN share
-                    ELSE least(coalesce((gating.rooms ->> g.label)::integer, 0), (request ->> 'max')::integer, share)
-                END AS jobs
+            SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler, n.jobs, t.*
             FROM unnest(gating.served) b LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
+            CROSS JOIN LATERAL (
+                SELECT CASE WHEN g.label IS NULL THEN share
+                    ELSE least(coalesce((gating.rooms ->> g.label)::integer, 0), (request ->> 'max')::integer, share)
+                END AS jobs OFFSET 0
+            ) n
+            CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds -> (b.lane || ' ' || b.key)) t WHERE n.jobs > 0
         ),
         firsts AS MATERIALIZED (
             SELECT s.*, b.is_gated FROM b CROSS JOIN LATERAL (
@@ -191,11 +225,8 @@ BEGIN
                     SELECT *, b.is_gated AND (
                         gating.rooms -> ('1 ' || s.tenant) = '0' OR gating.rooms -> ('2 ' || s.queue) = '0'
                     ) IS TRUE AS is_closed FROM (
-                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect,
-                            coalesce(s.queue, 'default') AS queue
-                        FROM meshwork.job_states s
-                        WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-                        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT b.jobs + 256
+                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue
+                        FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.jobs + 256) s
                     ) s
                     WHERE NOT b.is_gated OR (
                         skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
@@ -216,9 +247,15 @@ BEGIN
                 affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
             FROM free f WHERE s.id = ANY (ARRAY[f.id])
         )
-        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs
+        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round
         FROM firsts f GROUP BY f.handler, f.priority, f.tenant
+        UNION ALL SELECT b.lane || ' ' || b.key, NULL, NULL, NULL, CASE WHEN b.served < b.last COLLATE "C" THEN jsonb_build_array(b.served, b.last) END
+        FROM b
     LOOP
+        IF r.tenant IS NULL THEN
+            gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || jsonb_build_object(r.area, r.round));
+            CONTINUE;
+        END IF;
         gating.moved := gating.moved + r.jobs;
         -- The jobs keep their due times, which are below the floors of their ranges.
         IF (search.floors -> r.area -> r.tenant ->> 0)::bigint >= r.due_ms THEN
@@ -249,7 +286,7 @@ BEGIN
                 WHEN b.has_changed AND (
                     SELECT s.state <> {QUEUED} FROM meshwork.job_states s
                     WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-                    ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT 1
+                    ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1
                 ) THEN now_ms
                 ELSE now_ms + {WAKE_FALLBACK_MS}
             END AS check_ms,

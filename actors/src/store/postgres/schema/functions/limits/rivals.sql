@@ -37,7 +37,7 @@ RETURNS TABLE (priority smallint, due_ms bigint, seq bigint) LANGUAGE sql STABLE
         SELECT s.priority, s.due_ms, s.seq FROM meshwork.job_states s
         WHERE g.scope = 0 AND s.limit_key = g.name AND s.handler + 0 = lane AND s.due_by + 0 = {PARKED}
             AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT most
+        ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most
     )
     LIMIT most
 $$;
