@@ -63,6 +63,10 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     let other = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
     other.busy_timeout(Duration::from_secs(10)).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let at_lock = begun.load(Ordering::Relaxed);
+    // This includes jobs that have returned, if their completions missed the last commit.
+    let running = "SELECT count(*) FROM job WHERE state = 'running'";
+    let running: u32 = other.query_row(running, [], |row| row.get(0)).unwrap();
     within(async {
         while mesh.metrics().leases_lost < 1 {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -70,6 +74,7 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     })
     .await;
     let at_loss = begun.load(Ordering::Relaxed);
+    assert!(at_loss - at_lock <= 2 * SLOTS as u32, "{} began in the outage", at_loss - at_lock);
     tokio::time::sleep(Duration::from_millis(sized(500, 3_000))).await;
     assert_eq!(begun.load(Ordering::Relaxed), at_loss, "no handler begins without a lease");
     other.execute_batch("COMMIT").unwrap();
@@ -78,7 +83,7 @@ async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     assert_eq!(values(&mesh, &tickets).await, [2; JOBS as usize]);
     let again = begun.load(Ordering::Relaxed) - JOBS;
     println!("{again} of {JOBS} jobs began twice, on {SLOTS} slots");
-    assert!(again <= 2 * SLOTS as u32, "{again} began again");
+    assert!(again <= running, "{again} began again, but only {running} were running");
     shut_down(&mesh).await;
 }
 
