@@ -106,7 +106,8 @@ CREATE TYPE meshwork.gating AS (
     is_tight boolean,
     -- The queues that have no room. A shared lane cannot be skipped for them.
     closed_queues text[],
-    -- The backlogs that the claim has checked, those whose offered jobs it has taken, and those that it has added to.
+    -- The backlogs that the claim has checked, those whose offered jobs it has taken or that it had no room for, and
+    -- those that it has added to.
     served meshwork.backlog[],
     drawn meshwork.backlog[],
     grown meshwork.backlog[],

@@ -198,6 +198,8 @@ BEGIN
             meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
         WHERE m.room > 0
     ));
+    -- A key without room may gain some later in this claim. Its backlogs have no offered job then, and must not rest.
+    gating.drawn := gating.drawn || ARRAY(SELECT b FROM unnest(gating.served) b WHERE coalesce(gating.rooms -> ('0 ' || b.key), '0') = '0');
     IF me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}) > 0 THEN
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM (
