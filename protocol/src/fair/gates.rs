@@ -79,6 +79,11 @@ impl ClaimFilter {
             && !(self.chunked.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
     }
 
+    /// Returns `true` if the lane's handler or queue is to be skipped.
+    pub fn skips_lane(&self, lane: &HandlerQueue) -> bool {
+        self.handlers.contains(&lane.handler) || self.queues.contains(&lane.queue)
+    }
+
     /// Returns for how long after a tenant's oldest job the node's own keys come first, or `None` if
     /// the claim takes jobs by age alone. A crash suspect that is skipped cannot anchor the window.
     pub fn affinity_window(&self) -> Option<Duration> {

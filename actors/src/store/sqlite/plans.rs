@@ -35,7 +35,7 @@ use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
 use super::limits::gates::{
-    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, PARKED_AFTER, PARKED_JOBS, WAKES,
+    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, PARKED_AFTER, PARKED_JOBS, RESUMING, WAKES,
 };
 use super::nodes::leases::{CANCELLING, CLAIMS_OF};
 use super::nodes::recovery::{HELD, REQUEUE};
@@ -293,6 +293,7 @@ fn inspection_and_poll_queries_scan_only_the_tables_of_nodes_and_handlers() {
         (FINISHED_WITH, vec![]),
         (WAITING_FOR, vec![]),
         (NAMES, vec![]),
+        (RESUMING, vec![]),
         (WAKES, vec![]),
         (PARKED_JOBS, vec![]),
         (PARKED_AFTER, vec![]),

@@ -185,7 +185,7 @@ impl ClaimRotation {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
         let (taken, known, reserved) = (Vec::new(), IndexMap::new(), Reserved::default());
         let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
-        if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
+        if max > 0 && is_first && self.nth_claim().is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
         }
         while claim.taken.len() < max
@@ -219,6 +219,11 @@ impl ClaimRotation {
             });
         self.left = left.collect();
         Ok(claim.taken)
+    }
+
+    /// Returns the number of the current claim, from 1.
+    pub fn nth_claim(&self) -> u64 {
+        self.claims + 1
     }
 
     /// Ends a claim, and returns the jobs that it found to be reserved for other nodes.

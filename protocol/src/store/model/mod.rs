@@ -292,6 +292,7 @@ impl JobTable {
         self.note_write(&row);
         self.counts.set(row.state, self.counts.of(row.state) - 1);
         self.bursts.remove(seq, &row);
+        self.gates.remove_resuming(seq, &row);
         if row.state == JobState::Dead {
             self.dead.remove(&(row.finished_ms, seq));
         }
@@ -343,6 +344,7 @@ impl JobTable {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         self.bursts.add(seq, &row);
+        self.gates.add_resuming(seq, &row);
         self.dead.extend((row.state == JobState::Dead).then_some((row.finished_ms, seq)));
         if let Some(key) = row.unique_key() {
             self.unique.insert(key, seq);

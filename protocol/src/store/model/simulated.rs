@@ -57,7 +57,7 @@ impl JobTable {
 
     /// Returns `true` if the job's next or current attempt resumes a suspended flow.
     pub(crate) fn is_wake(&self, job: &JobId) -> bool {
-        self.seqs.get(job).is_some_and(|seq| self.rows[seq].is_wake())
+        self.seqs.get(job).is_some_and(|seq| self.rows[seq].resumes())
     }
 
     /// Returns `true` if a job has succeeded, and has a signal that its successor should have got.

@@ -163,6 +163,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
             &const { store::bounds::CLAIM_BYTES_MAX / meshwork_protocol::bounds::ARGUMENT_BYTES_MAX }
         }
         "PROMOTE_MAX" => &store::bounds::PROMOTE_MAX,
+        "RESUMING_SKIPPED_MAX" => &limits::bounds::RESUMING_SKIPPED_MAX,
         "RIVALS_MAX" => &limits::bounds::RIVALS_MAX,
         "SETTLE_MAX" => &store::bounds::SETTLE_MAX,
         "TOKEN_BATCH_US" => &limits::bounds::TOKEN_BATCH_US,

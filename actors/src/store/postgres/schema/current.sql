@@ -153,8 +153,8 @@ CREATE TABLE meshwork.job_states (
     lapses integer NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms bigint,
-    -- Whether the last attempt ended in a snooze or a suspension, and the job has not been restarted since.
-    snoozed boolean,
+    -- Whether the job is a flow whose last attempt ended in a suspension, and that has not been restarted since.
+    was_suspended boolean,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes integer NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.
@@ -599,6 +599,9 @@ CREATE INDEX wakes_by_time ON meshwork.limit_wakes ((lane::bigint), wake_ms) WHE
 -- The parked jobs of each limit key and lane, in the order of claims.
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
+-- The queued and parked flows that resume from a suspension, which need no token of a rate.
+CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, due_ms, seq)
+    WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 -- The claimed and running jobs of each limit key, which hold its permits.
 CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
 

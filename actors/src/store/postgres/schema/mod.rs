@@ -56,6 +56,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/jobs/claims.sql"),
         include_str!("functions/limits/rivals.sql"),
         include_str!("functions/limits/admission.sql"),
+        include_str!("functions/limits/resuming.sql"),
         include_str!("functions/jobs/affinity.sql"),
         include_str!("functions/jobs/prerequisites.sql"),
         include_str!("functions/jobs/serial_keys.sql"),

@@ -4,15 +4,19 @@
 -- SQL, so sharing a definition costs nothing at run time. `s` is the job's row of `job_states`, and `me` is the calling
 -- node. An argument gets no parentheses, and must not contain a comma or a brace.
 --
--- The first two definitions are conditions. The others are assignments for `UPDATE meshwork.job_states s SET`.
+-- The first three definitions are conditions. The others are assignments for `UPDATE meshwork.job_states s SET`.
 
 -- The fence of an attempt's writes: the job is still running under the attempt's token.
 RUNS_WITH(token):
     s.token = {token} AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
 
--- The job is a flow that wakes from a suspension, so its start takes no token from a rate limit.
-WAKES:
-    (s.snoozed AND s.error IS NULL AND EXISTS (SELECT FROM meshwork.steps w WHERE w.job = s.id OFFSET 0)) IS TRUE
+-- The job is a flow that resumes from a suspension, so its start takes no token from a rate limit.
+RESUMES:
+    (s.was_suspended AND s.error IS NULL) IS TRUE
+
+-- Such a flow is queued or parked. This is the predicate of the index `resuming`.
+IS_DUE_TO_RESUME:
+    s.was_suspended AND s.error IS NULL AND (s.state + 0 = {QUEUED} OR s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {PARKED})
 
 -- The caller becomes the owner of a due job, under a new fencing token.
 CLAIM(stamp):
@@ -52,7 +56,7 @@ END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, ahead_ms, ran_ms)
         WHEN {state} = {FAILED} AND NOT {is_interrupted} THEN coalesce(s.failing_ms, me.steady_ms)
         WHEN {state} <> {SCHEDULED} THEN s.failing_ms
     END,
-    snoozed = {state} = {SCHEDULED},
+    was_suspended = CASE WHEN {state} = {SCHEDULED} AND s.has_steps THEN meshwork.has_journal(s.id) END,
     due_ms = CASE WHEN {is_retried} THEN meshwork.after(me.steady_ms, {delay_ms}) ELSE s.due_ms END,
     due_by = CASE WHEN {is_retried} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
     expires_ms = CASE WHEN NOT {is_retried} THEN s.expires_ms END,
@@ -78,5 +82,5 @@ HIDE:
 -- A job starts over with all its attempts, after a manual retry or as the next run of a flow. The statement also sets the
 -- state, the due time and `token`.
 START_OVER:
-    owner = NULL, started = NULL, attempts = 0, failing_ms = NULL, snoozed = NULL, crashes = 0, lapses = 0, suspect = false,
+    owner = NULL, started = NULL, attempts = 0, failing_ms = NULL, was_suspended = NULL, crashes = 0, lapses = 0, suspect = false,
     error = NULL, progress = NULL, expires_by = NULL, expires_ms = NULL

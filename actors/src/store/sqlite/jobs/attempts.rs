@@ -57,7 +57,7 @@ pub(crate) const SUCCEED: &str = concat!(
 pub(crate) const RETRY: &str = concat!(
     waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    failing_ms = coalesce(failing_ms, ?6), snoozed = NULL",
+    failing_ms = coalesce(failing_ms, ?6), was_suspended = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -69,7 +69,7 @@ pub(crate) const REASSIGN: &str = concat!(
 pub(crate) const GIVE_UP: &str = concat!(
     waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1,
-    snoozed = NULL",
+    was_suspended = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -78,7 +78,8 @@ pub(crate) const GIVE_UP: &str = concat!(
 pub(crate) const SNOOZE: &str = concat!(
     waits!(SCHEDULED),
     "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    attempts = attempts - 1, failing_ms = NULL, snoozed = 1",
+    attempts = attempts - 1, failing_ms = NULL,
+    was_suspended = EXISTS (SELECT 1 FROM meshwork_steps WHERE job = job_states.seq)",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );

@@ -10,8 +10,8 @@ use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT, Rules,
-    Starts, WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
+    ResumingFlow, Rules, Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::limits::turns::KeyRound;
@@ -28,12 +28,12 @@ use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
 pub(crate) const PARKED: i8 = -7;
 
 pub(crate) const HELD_NAMES: &str = sql!("
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq, s.was_suspended IS 1 AND s.error IS NULL
     FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.state IN (" CLAIMED ", " RUNNING ")");
 pub(crate) const NAMES: &str = sql!("
     SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms,
-        s.snoozed IS 1 AND s.error IS NULL AND EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq)
+        s.was_suspended IS 1 AND s.error IS NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1");
 const BUCKET: &str =
@@ -75,14 +75,21 @@ pub(crate) const PARKED_AFTER: &str =
 pub(crate) const LAST_PARKED: &str = parked!("AND priority = ?3 ORDER BY tenant DESC LIMIT 1");
 const UNPARK: &str =
     sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
-const TAKE: &str =
-    sql!("UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1 WHERE seq = ?1");
+const TAKE: &str = sql!("UPDATE job_states SET state = " CLAIMED ", due_by = 1, owner = ?2, token = token + 1 WHERE seq = ?1");
+pub(crate) const RESUMING: &str = sql!("
+    SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler FROM job_states INDEXED BY meshwork_resuming
+    WHERE was_suspended = 1 AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND handler >= ?1
+    ORDER BY handler, priority DESC, due_ms, seq");
 const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
 const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 
 /// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
 pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
     Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
+}
+
+fn sort_key(row: &Row<'_>) -> rusqlite::Result<JobSortKey> {
+    Ok((Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?))
 }
 
 /// Reads the tenant of a parked job. If it is invalid, the claim that reads the job marks it as dead.
@@ -111,7 +118,7 @@ pub(crate) fn parks(
     Ok(has_wake || admission == InsertAdmission::Parked)
 }
 
-/// Takes a token from each rate limit of `jobs`, which have just started. A flow that wakes takes
+/// Takes a token from each rate limit of `jobs`, which have just started. A flow that resumes takes
 /// none.
 ///
 /// If `undone` is set, the tokens are refunded instead. `undone` holds how long the jobs had been
@@ -126,8 +133,8 @@ pub(crate) fn debit(
     let mut due_ms = tx.now.monotonic_ms;
     for job in jobs {
         read.query_row([job.as_bytes()], |row| {
-            let is_wake: bool = row.get(7)?;
-            if !is_wake {
+            let resumes: bool = row.get(7)?;
+            if !resumes {
                 starts.add(&rules, names(row));
                 due_ms = due_ms.min(unsigned(row, 6)?);
             }
@@ -164,7 +171,8 @@ pub(crate) fn claim_gated(
         forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
     }
     let mut claiming = ClaimTx { tx, request, owner, set };
-    let claimed = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
+    let nth = tx.rotation.borrow().nth_claim();
+    let claimed = gates::claim(&mut claiming, rules, request, nth, tx.now.monotonic_ms)?;
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
@@ -183,7 +191,8 @@ impl GateRows for Tx<'_> {
         let mut held = self.connection.prepare_cached(HELD_NAMES)?;
         let mut rows = held.query([])?;
         while let Some(row) = rows.next()? {
-            each(names(row), row.get(4)?);
+            let (is_started, resumes): (bool, bool) = (row.get(4)?, row.get(6)?);
+            each(names(row), !is_started && !resumes);
         }
         Ok(())
     }
@@ -276,11 +285,7 @@ impl WaitingJobs for ClaimTx<'_> {
             }
             None => parked.query((lane, key, max))?,
         };
-        let job = |row: &Row<'_>| {
-            let sort_key = (Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?);
-            Ok((sort_key, parked_tenant(row)))
-        };
-        rows.mapped(job).collect()
+        rows.mapped(|row| Ok((sort_key(row)?, parked_tenant(row)))).collect()
     }
 
     fn queued(
@@ -351,10 +356,31 @@ impl GatedJobs for ClaimTx<'_> {
         self.tx.rotation.borrow_mut().key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
-    fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
+    fn resuming(&self, max: usize) -> rusqlite::Result<Vec<ResumingFlow>> {
+        let mut read = self.tx.connection.prepare_cached(RESUMING)?;
+        let (set, mut flows, mut from) = (self.tx.set(self.set)?, Vec::new(), 0);
+        while let Some(seq) = read.query_row([from], |row| row.get::<_, i64>(6)).optional()? {
+            from = seq + 1;
+            if set.binary_search_by_key(&seq, |of| of.seq).is_err() {
+                continue;
+            }
+            let (lane, end, mut rows) = (self.lane(seq)?, flows.len() + max, read.query([seq])?);
+            while flows.len() < end
+                && let Some(row) = rows.next()?
+                && row.get::<_, i64>(6)? == seq
+            {
+                let (sort_key, tenant) = (sort_key(row)?, parked_tenant(row));
+                let (key, is_suspect) = (row.get(4)?, row.get(5)?);
+                flows.push(ResumingFlow { sort_key, lane: lane.clone(), tenant, key, is_suspect });
+            }
+        }
+        Ok(flows)
+    }
+
+    fn lanes(&self) -> rusqlite::Result<Vec<(HandlerQueue, i16)>> {
         let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
         let lanes = due.handlers(self.set, &BTreeSet::new())?;
-        lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
+        lanes.iter().map(|(of, highest)| Ok((self.lane(of.seq)?, *highest))).collect()
     }
 
     fn select(

@@ -127,8 +127,8 @@ CREATE TABLE job_states (
     lapses INTEGER NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms INTEGER,
-    -- Set if the last attempt ended in a snooze or a suspension, and the job has not been restarted since.
-    snoozed INTEGER,
+    -- 1 if the job is a flow whose last attempt ended in a suspension, and that has not been restarted since.
+    was_suspended INTEGER,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes INTEGER NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.
@@ -552,6 +552,10 @@ CREATE TABLE limit_wakes (
 ) STRICT, WITHOUT ROWID;
 -- The keys that a claim must check.
 CREATE INDEX waking ON limit_wakes (handler, at_ms);
+
+-- The queued and parked flows that resume from a suspension, which need no token of a rate.
+CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, due_ms)
+    WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 
 -- The parked jobs of each limit key and lane, in the order of claims.
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms)

@@ -7,7 +7,9 @@ ALTER TABLE job_states ADD COLUMN failing_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
 ALTER TABLE job_states ADD COLUMN named_by BLOB;
 ALTER TABLE job_states ADD COLUMN named_run INTEGER;
-ALTER TABLE job_states ADD COLUMN snoozed INTEGER;
+ALTER TABLE job_states ADD COLUMN was_suspended INTEGER;
+CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, due_ms)
+    WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 ALTER TABLE handler_defaults ADD COLUMN has_failure_handler INTEGER NOT NULL DEFAULT 0;
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 DROP INDEX meshwork_dead_leaders;

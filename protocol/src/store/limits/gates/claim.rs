@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use super::matching::{Names, Rules};
 use super::meter::{GateUsage, Meter};
+use super::resuming::ResumingFlow;
 use super::rivals::{Rivals, WaitingJobs};
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
@@ -25,7 +26,7 @@ use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
 use crate::store::jobs::queues::HandlerQueue;
-use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
+use crate::store::limits::bounds::{RESUMING_SKIPPED_MAX, UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
 use crate::time::micros;
@@ -88,8 +89,11 @@ pub trait GatedJobs: WaitingJobs {
     /// See [`KeyRounds::replace`](crate::store::limits::turns::KeyRounds::replace).
     fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound>;
 
-    /// Lists the lanes that have queued jobs.
-    fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
+    /// Lists the first `max` resuming flows of each lane.
+    fn resuming(&self, max: usize) -> Result<Vec<ResumingFlow>, Self::Error>;
+
+    /// Lists the lanes that have queued jobs, each with its highest priority.
+    fn lanes(&self) -> Result<Vec<(HandlerQueue, i16)>, Self::Error>;
 
     /// Selects up to `max` queued jobs as a claim without limits would, but skips the `closed`
     /// lanes.
@@ -103,7 +107,7 @@ pub trait GatedJobs: WaitingJobs {
     /// Makes the next selection continue with the tenant after that of `job`.
     fn resume_after(&mut self, job: &JobSpec);
 
-    /// Reads a queued job. If it is unreadable, marks it as dead and returns `None`.
+    /// Reads a queued or parked job. If it is unreadable, marks it as dead and returns `None`.
     fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
 
     /// Claims a job that was read, and updates its token.
@@ -113,8 +117,8 @@ pub trait GatedJobs: WaitingJobs {
     fn start(&mut self, seq: u64) -> Result<(), Self::Error>;
 }
 
-/// Claims the jobs that `request` asks for and `rules` admit. The caller must take rate limit
-/// tokens for the jobs that are started.
+/// Claims the jobs that `request` asks for and `rules` admit, as the store's `nth` claim. The
+/// caller must take rate limit tokens for the jobs that are started.
 ///
 /// # Errors
 /// Returns any error from the store.
@@ -122,6 +126,7 @@ pub fn claim<S: GatedJobs>(
     store: &mut S,
     rules: &Rules,
     request: &ClaimDue,
+    nth: u64,
     now_ms: u64,
 ) -> Result<Claimed, S::Error> {
     let mut claim = GatedClaim {
@@ -137,12 +142,19 @@ pub fn claim<S: GatedJobs>(
         bytes: 0,
     };
     let mut backlogs = claim.unpark()?;
+    let has_rates = rules.has_rates();
+    if has_rates && nth % 2 == 1 {
+        claim.resume(rules, &request.except, true)?;
+    }
     if rules.has_scope(LimitScope::Queue) || rules.has_scope(LimitScope::Handler) {
         claim.close_lanes()?;
     }
     claim.fill()?;
     while claim.unpark_more(&mut backlogs)? {
         claim.fill()?;
+    }
+    if has_rates {
+        claim.resume(rules, &request.except, false)?;
     }
     claim.finish(request)
 }
@@ -267,10 +279,59 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(has_unparked)
     }
 
+    /// Takes the [resuming flows](super::resuming) that are under a rate and have their permits. If
+    /// `is_first`, they overtake the other jobs of their priority.
+    fn resume(
+        &mut self,
+        rules: &Rules,
+        filter: &ClaimFilter,
+        is_first: bool,
+    ) -> Result<(), S::Error> {
+        let mut flows = match self.max - self.taken.len() {
+            0 => Vec::new(),
+            room => self.store.resuming(room + RESUMING_SKIPPED_MAX)?,
+        };
+        flows.retain(|flow| {
+            !flow.is_skipped_by(filter)
+                && rules.gates(flow.names()).any(|(.., limit)| limit.rate.is_some())
+        });
+        if is_first && !flows.is_empty() {
+            let open = self.store.lanes()?.into_iter().filter(|(lane, _)| !filter.skips_lane(lane));
+            let highest = open.map(|(_, highest)| highest).max();
+            flows.retain(|flow| Some(flow.sort_key.0.0) >= highest);
+        }
+        flows.order_by_key(|flow| flow.sort_key);
+        for flow in flows {
+            let (seq, gates) = (flow.sort_key.2, self.meter.read(self.store, flow.names())?);
+            if self.taken.len() < self.max
+                && gates.iter().all(|at| self.meter.readings[*at].free_permits() > 0)
+                && let Some(job) = self.store.read(seq)?
+            {
+                self.take(TakenJob { seq, job, gates }, false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a job to the claim, which ends if its arguments have become too large.
+    fn take(&mut self, mut it: TakenJob, needs_token: bool) -> Result<(), S::Error> {
+        self.store.take(it.seq, &mut it.job)?;
+        it.gates.iter().for_each(|at| self.meter.readings[*at].add(needs_token));
+        self.bytes += it.job.spec.arguments.len();
+        self.taken.push(it);
+        if self.bytes >= CLAIM_BYTES_MAX {
+            self.max = self.taken.len();
+        }
+        if let Some(reserve) = &mut self.except.reserve {
+            reserve.need = reserve.need.saturating_sub(1);
+        }
+        Ok(())
+    }
+
     /// Excludes the lanes of queues and handlers that are at their limit. This must happen before a
     /// selection advances the tenant rotation.
     fn close_lanes(&mut self) -> Result<(), S::Error> {
-        for lane in self.store.lanes()? {
+        for (lane, _) in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
             let names = Names([None, None, Some(queue), Some(lane.handler.as_str())]);
             let gates = self.meter.read(self.store, names)?;
@@ -295,22 +356,15 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             let seqs = self.store.select(&self.except, &self.closed, wanted)?;
             let refused_before = refused;
             for seq in seqs {
-                let Some(mut job) = self.store.read(seq)? else { continue };
+                let Some(job) = self.store.read(seq)? else { continue };
                 let gates = self.meter.read(self.store, Names::of(&job.spec))?;
                 if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
                     self.refuse(seq, &job.spec, gate)?;
                     (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
                 } else if self.taken.len() < self.max {
-                    self.store.take(seq, &mut job)?;
-                    gates.iter().for_each(|at| self.meter.readings[*at].add(false));
-                    self.bytes += job.spec.arguments.len();
-                    self.taken.push(TakenJob { seq, job, gates });
+                    self.take(TakenJob { seq, job, gates }, true)?;
                     if self.bytes >= CLAIM_BYTES_MAX {
-                        self.max = self.taken.len();
                         break;
-                    }
-                    if let Some(reserve) = &mut self.except.reserve {
-                        reserve.need = reserve.need.saturating_sub(1);
                     }
                 }
             }

@@ -14,7 +14,8 @@ pub trait GateRows {
     /// The error of the store.
     type Error;
 
-    /// Calls `each` with the names of every claimed or running job, and whether it has started.
+    /// Calls `each` with the names of every claimed or running job, and whether it has yet to
+    /// take a token, because it has neither started nor resumes from a suspension.
     fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Self::Error>;
 
     /// Reads the token bucket of a gate.
@@ -51,9 +52,9 @@ impl GateUsage {
         size_of_limit(self.limit)
     }
 
-    pub(super) fn add(&mut self, is_started: bool) {
+    pub(super) fn add(&mut self, needs_token: bool) {
         self.held += 1;
-        self.unstarted += u64::from(!is_started);
+        self.unstarted += u64::from(needs_token);
     }
 }
 
@@ -84,10 +85,10 @@ impl<'a> Meter<'a> {
         let (rules, mut positions) = (self.rules, Vec::new());
         for (scope, name, limit) in rules.gates(names) {
             if !std::mem::replace(&mut self.is_counted, true) {
-                rows.held(&mut |names, is_started| {
+                rows.held(&mut |names, needs_token| {
                     for (scope, name, limit) in rules.gates(names) {
                         let at = self.position(scope, name, limit);
-                        self.readings[at].add(is_started);
+                        self.readings[at].add(needs_token);
                     }
                 })?;
             }

@@ -9,6 +9,7 @@ mod claim;
 mod insert;
 mod matching;
 mod meter;
+mod resuming;
 mod rivals;
 
 pub use self::bucket::Bucket;
@@ -16,4 +17,5 @@ pub use self::claim::{GatedJobs, ON_PERMIT, Wake, claim};
 pub use self::insert::{InsertAdmission, admit_insert};
 pub use self::matching::{Gate, Names, Rules};
 pub use self::meter::{GateRows, Starts, closed_gate};
+pub use self::resuming::ResumingFlow;
 pub use self::rivals::{JobSortKey, WaitingJobs, first_queued};

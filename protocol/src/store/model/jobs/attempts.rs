@@ -112,7 +112,7 @@ impl JobTable {
                 row.failing_ms.get_or_insert(now.monotonic_ms);
                 row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
-                row.is_snoozed = false;
+                row.was_suspended = false;
                 row.expires = None;
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
@@ -120,14 +120,14 @@ impl JobTable {
             Disposition::GivenUp { delay, error } => {
                 row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
-                row.is_snoozed = false;
+                row.was_suspended = false;
                 row.expires = None;
                 row.attempts -= 1;
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
             Disposition::Snoozed { delay, reason } => {
-                (row.failing_ms, row.is_snoozed) = (None, true);
+                (row.failing_ms, row.was_suspended) = (None, !row.steps.is_empty());
                 row.wait(now, JobState::Scheduled);
                 if !row.is_cancelled {
                     row.error = Some(reason.clone());

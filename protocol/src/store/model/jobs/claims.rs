@@ -82,11 +82,7 @@ impl JobTable {
             skipped,
         };
         let mut levels = self.levels(handlers);
-        levels.retain(|(of, _)| {
-            !m.except.handlers.contains(&of.handler)
-                && !m.except.queues.contains(&of.queue)
-                && !closed.contains(of)
-        });
+        levels.retain(|(of, _)| !m.except.skips_lane(of) && !closed.contains(of));
         let Ok(seqs) = rotation.take(&mut due, levels, &m.except, max, now.monotonic_ms);
         self.rotation = rotation;
         seqs

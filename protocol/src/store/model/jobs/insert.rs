@@ -130,7 +130,7 @@ impl JobTable {
             is_parked,
             replaced_by: None,
             failing_ms: None,
-            is_snoozed: false,
+            was_suspended: false,
             first_arguments: None,
             named_by: job.spec.terms.named_by.as_deref().copied(),
             charges: Charges::default(),

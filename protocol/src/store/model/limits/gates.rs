@@ -16,8 +16,8 @@ use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, Rules, Starts,
-    WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow, Rules,
+    Starts, WaitingJobs, Wake, first_queued,
 };
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
@@ -38,15 +38,15 @@ impl JobTable {
         handlers: &HandlerSet,
     ) -> Claimed {
         self.gates.forget_full_buckets(now);
-        let rules = self.gates.rules.clone();
+        let (rules, nth) = (self.gates.rules.clone(), self.rotation.nth_claim());
         let mut claiming = TableClaim { table: self, now, request, handlers };
-        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
+        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, nth, now.monotonic_ms);
         let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
         self.debit(now, started.map(|job| job.spec.id), None);
         claimed
     }
 
-    /// Takes a token from each rate limit of `jobs`, which have just started. A flow that wakes
+    /// Takes a token from each rate limit of `jobs`, which have just started. A flow that resumes
     /// takes none.
     ///
     /// If `undone` is set, the tokens are refunded instead. `undone` holds how long the jobs had
@@ -62,7 +62,7 @@ impl JobTable {
         }
         let (mut starts, mut due_ms) = (Starts::default(), now.monotonic_ms);
         let rows = jobs.filter_map(|job| self.rows.get(self.seqs.get(&job)?));
-        for row in rows.filter(|row| !row.is_wake()) {
+        for row in rows.filter(|row| !row.resumes()) {
             starts.add(&self.gates.rules, Names::of(&row.spec));
             due_ms = due_ms.min(row.due.ms);
         }
@@ -97,7 +97,7 @@ impl GateRows for JobTable {
 
     fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
         for row in self.held.values().flatten().filter_map(|seq| self.rows.get(seq)) {
-            each(Names::of(&row.spec), row.state == JobState::Running);
+            each(Names::of(&row.spec), row.state != JobState::Running && !row.resumes());
         }
         Ok(())
     }
@@ -215,8 +215,28 @@ impl GatedJobs for TableClaim<'_> {
         self.table.rotation.key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
-    fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
-        Ok(self.table.levels(self.handlers).into_iter().map(|(lane, _)| lane.clone()).collect())
+    fn resuming(&self, max: usize) -> Result<Vec<ResumingFlow>, Infallible> {
+        let mut flows = Vec::new();
+        for (lane, sort_keys) in &self.table.gates.resuming {
+            let max = if self.table.may_claim(self.handlers, lane) { max } else { 0 };
+            flows.extend(sort_keys.iter().take(max).map(|&sort_key| {
+                let row = &self.table.rows[&sort_key.2];
+                let (tenant, key) = (row.spec.tenant.clone(), row.spec.terms.limit.clone());
+                ResumingFlow {
+                    sort_key,
+                    lane: lane.clone(),
+                    tenant,
+                    key,
+                    is_suspect: row.is_suspect,
+                }
+            }));
+        }
+        Ok(flows)
+    }
+
+    fn lanes(&self) -> Result<Vec<(HandlerQueue, i16)>, Infallible> {
+        let levels = self.table.levels(self.handlers).into_iter();
+        Ok(levels.map(|(lane, highest)| (lane.clone(), highest)).collect())
     }
 
     fn select(

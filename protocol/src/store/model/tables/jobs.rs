@@ -46,9 +46,9 @@ pub(crate) struct TableRow {
     pub(crate) attempts: u32,
     /// The monotonic time of the first failed attempt since the last snooze or manual retry.
     pub(crate) failing_ms: Option<u64>,
-    /// Whether the last attempt ended in a snooze or a suspension, and the job has not been
+    /// Whether the job is a flow whose last attempt ended in a suspension, and that has not been
     /// restarted since.
-    pub(crate) is_snoozed: bool,
+    pub(crate) was_suspended: bool,
     /// The sequence number of the job's start, which orders running jobs.
     pub(crate) started: u64,
     /// The wall-clock time of the latest start.
@@ -143,8 +143,8 @@ impl TableRow {
     }
 
     /// Returns `true` if the job's next or current attempt resumes a suspended flow, and is no retry.
-    pub(crate) fn is_wake(&self) -> bool {
-        self.is_snoozed && self.error.is_none() && !self.steps.is_empty()
+    pub(crate) fn resumes(&self) -> bool {
+        self.was_suspended && self.error.is_none()
     }
 
     /// Returns when the handler of the latest attempt began.

@@ -4,15 +4,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+
 use super::jobs::TableRow;
-use super::sets::remove_from;
+use super::sets::{remove_from, remove_from_hashed};
 use super::wakes::WakeIndex;
 use crate::id::Tenant;
-use crate::job::JobSpec;
+use crate::job::{JobSpec, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
-use crate::store::limits::gates::{Bucket, Gate, Rules};
+use crate::store::limits::gates::{Bucket, Gate, JobSortKey, Rules};
 
 /// A lane and a limit key.
 pub(crate) type LaneKey = (HandlerQueue, Arc<str>);
@@ -29,6 +31,8 @@ pub(crate) struct LimitState {
     pub(crate) filling: BTreeSet<(u64, Gate)>,
     pub(crate) parked: BTreeMap<LaneKey, BTreeSet<ParkedJob>>,
     pub(crate) wakes: WakeIndex,
+    /// The queued and parked flows that resume from a suspension.
+    pub(crate) resuming: IndexMap<HandlerQueue, BTreeSet<JobSortKey>>,
 }
 
 impl LimitState {
@@ -55,6 +59,18 @@ impl LimitState {
         }
     }
 
+    pub(crate) fn add_resuming(&mut self, seq: u64, row: &TableRow) {
+        if let Some((lane, sort_key)) = resuming(seq, row) {
+            self.resuming.entry(lane).or_default().insert(sort_key);
+        }
+    }
+
+    pub(crate) fn remove_resuming(&mut self, seq: u64, row: &TableRow) {
+        if let Some((lane, sort_key)) = resuming(seq, row) {
+            remove_from_hashed(&mut self.resuming, &lane, &sort_key);
+        }
+    }
+
     pub(crate) fn set_bucket(&mut self, gate: Gate, bucket: Bucket) {
         if let Some(old) = self.buckets.insert(gate.clone(), bucket) {
             self.filling.remove(&(old.full_at_us, gate.clone()));
@@ -69,6 +85,11 @@ impl LimitState {
             self.buckets.remove(&gate);
         }
     }
+}
+
+fn resuming(seq: u64, row: &TableRow) -> Option<(HandlerQueue, JobSortKey)> {
+    (row.resumes() && (row.is_parked || row.state == JobState::Queued))
+        .then(|| (HandlerQueue::of(&row.spec), (Reverse(row.spec.priority), row.due.ms, seq)))
 }
 
 fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, ParkedJob)> {

@@ -315,6 +315,70 @@ pub(super) async fn rate_limit_counts_the_start_and_retries_of_a_flow_but_not_it
     }
 }
 
+/// Stores a step of each running job, and suspends it for a second.
+async fn suspend(t: &Subject, flows: &[ClaimedJob]) {
+    for flow in flows {
+        let name = format!("after {}", flow.token.0);
+        let step = SaveStep::new(flow.claim(), &name, StepValue::Result("0".into()));
+        assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
+        let disposition = Disposition::Snoozed { delay: SECOND, reason: "sleeps".into() };
+        let ended = FinishedAttempt { claim: flow.claim(), disposition };
+        assert_eq!(finish(&t.store, vec![ended]).await, [true]);
+    }
+}
+
+pub(super) async fn flow_resumes_past_the_backlog_of_an_empty_token_bucket(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
+        set_limit(&t, target.clone(), Some(Limit::new().rate(2, 3_600 * SECOND))).await;
+        store(&t, (1..=20).map(|n| job(base + n))).await;
+        for _ in 0..4 {
+            let flows = run(&t, &a, 9).await;
+            assert_eq!(numbers(&flows), [base + 1, base + 2], "{target}");
+            suspend(&t, &flows).await;
+            assert_eq!(take(&t, &a).await, [0; 0], "{target}: they still sleep");
+            t.clock.advance(SECOND);
+        }
+        cancel(&t, std::array::from_fn::<_, 20, _>(|n| base + 1 + n as u64)).await;
+    }
+}
+
+pub(super) async fn flow_that_resumes_under_a_rate_still_needs_a_permit(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
+        set_limit(&t, target.clone(), Some(at_once(1).rate(3, 3_600 * SECOND))).await;
+        store(&t, (1..=6).map(|n| job(base + n))).await;
+        for _ in 0..3 {
+            suspend(&t, &run(&t, &a, 9).await).await;
+        }
+        t.clock.advance(SECOND);
+        for n in 1..=3 {
+            let flows = run(&t, &a, 9).await;
+            assert_eq!(numbers(&flows), [base + n], "{target}");
+            assert_eq!(take(&t, &a).await, [0; 0], "{target}: the permit is taken");
+            suspend(&t, &flows).await;
+        }
+        cancel(&t, [1, 2, 3, 4, 5, 6].map(|n| base + n)).await;
+    }
+}
+
+pub(super) async fn flows_that_resume_under_a_rate_share_claims_with_jobs_of_their_priority(
+    t: Subject,
+) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::tenant("acme"), Some(Limit::new().rate(9, 3_600 * SECOND))).await;
+    store(&t, (1..=9).map(|n| of_tenant(n, "acme"))).await;
+    suspend(&t, &run(&t, &a, 9).await).await;
+    t.clock.advance(SECOND);
+    store(&t, (11..=19).map(spec)).await;
+    store(&t, [21, 22].map(|n| JobSpec { priority: 1, ..spec(n) })).await;
+    let mut order = Vec::new();
+    for _ in 0..6 {
+        order.extend(numbers(&run(&t, &a, 1).await));
+    }
+    assert_eq!(order, [21, 22, 11, 1, 12, 2]);
+}
+
 pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {

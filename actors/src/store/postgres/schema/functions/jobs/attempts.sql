@@ -46,6 +46,11 @@ BEGIN
     RETURN done;
 END $$;
 
+CREATE OR REPLACE FUNCTION meshwork.has_journal(of_job uuid) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM meshwork.steps w WHERE w.job = of_job);
+END $$;
+
 -- Records the results of attempts. The new state is succeeded, failed, dead or cancelled, or
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
 -- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.

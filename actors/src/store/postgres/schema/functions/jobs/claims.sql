@@ -327,6 +327,23 @@ BEGIN
     claim.search := search;
 END $$;
 
+-- Claims resuming flows under a rate that have at least the priority `level`, until the claim has `most` jobs.
+CREATE OR REPLACE FUNCTION meshwork.claim_resuming(
+    me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim
+) LANGUAGE plpgsql AS $$
+DECLARE
+    count CONSTANT integer := cardinality(claim.jobs);
+    choice record := meshwork.choose_resuming(me, request, claim.search, level, most - count, claim.gating);
+    fitting record;
+BEGIN
+    claim.gating := choice.gating;
+    IF choice.chosen <> '{}' THEN
+        fitting := meshwork.within_bytes(choice.chosen, claim.bytes);
+        claim.bytes := fitting.bytes;
+        claim.jobs := claim.jobs || meshwork.claim_locked(me, first_stamp + count, fitting.chosen, (request -> 'start')::integer - count, request);
+    END IF;
+END $$;
+
 -- Claims the oldest job of the lowest priority, whatever its affinity.
 CREATE OR REPLACE FUNCTION meshwork.claim_last_in_order(me meshwork.caller, request jsonb, first_stamp bigint, INOUT claim meshwork.claim)
 LANGUAGE plpgsql AS $$
@@ -359,6 +376,7 @@ DECLARE
     claim meshwork.claim;
     highest meshwork.due_level;
     gating meshwork.gating;
+    may_resume boolean;
     step record;
     promoted bigint := 0;
     earliest_ms bigint;
@@ -378,7 +396,10 @@ BEGIN
         search := meshwork.narrow(search, request);
         highest := meshwork.next_level(search, 32768, true);
     END IF;
-    IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}') THEN
+    IF NOT is_locked AND (
+        highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}'
+        OR me.limit_scopes & {RATE_LIMITS} > 0 AND meshwork.has_resuming_flows(search.lanes)
+    ) THEN
         is_locked := meshwork.lock_lease(name, false);
         me := meshwork.identify(epoch, name, generation);
         IF NOT me.is_live THEN
@@ -412,11 +433,18 @@ BEGIN
     IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
         claim := meshwork.claim_last_in_order(me, request, first_stamp, claim);
     END IF;
-    WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most LOOP
+    may_resume := is_locked AND most > 0 AND me.limit_scopes & {RATE_LIMITS} > 0 AND meshwork.has_resuming_flows(search.lanes);
+    IF may_resume AND claims % 2 = 1 THEN
+        claim := meshwork.claim_resuming(me, request, first_stamp, coalesce(highest.level, -32768), most, claim);
+    END IF;
+    WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most AND claim.bytes < {CLAIM_BYTES_MAX} LOOP
         claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, request ? 'window_ms', most, claim);
         EXIT WHEN cardinality(claim.jobs) = most OR claim.has_enough;
         highest := meshwork.next_level(claim.search, highest.level, true);
     END LOOP;
+    IF may_resume AND cardinality(claim.jobs) < most AND claim.bytes < {CLAIM_BYTES_MAX} THEN
+        claim := meshwork.claim_resuming(me, request, first_stamp, -32768, most, claim);
+    END IF;
     jobs := claim.jobs;
     others := claim.others;
 

@@ -39,7 +39,7 @@ LANGUAGE sql IMMUTABLE AS $$
 $$;
 
 -- Returns how many more jobs may be claimed under a gate. `held` is the result of `count_held`, which a key does not
--- need. Starts with a stamp in `pending` are not debited yet, so they count as unstarted.
+-- need. Starts with a stamp in `pending` are not debited yet, so they count as unstarted. A flow that resumes never does.
 --
 -- If the rate is what ends the room, `token_ms` is the time of the next token after that. `wake_ms` may be up to 25 ms
 -- later, so that the tokens of a high rate are claimed in batches.
@@ -52,7 +52,7 @@ RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, 
         END
     FROM (
         SELECT count(*) + coalesce((held -> g.label ->> 0)::bigint, 0) AS jobs,
-            count(*) FILTER (WHERE s.started IS NULL OR s.started <@ pending)
+            count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES})
                 + coalesce((held -> g.label ->> 1)::bigint, 0) AS unstarted,
             CASE WHEN g.interval_us IS NOT NULL THEN greatest((
                 SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
@@ -73,7 +73,7 @@ BEGIN
         SELECT coalesce(jsonb_object_agg(u.scope || ' ' || u.name, ARRAY[u.jobs, u.unstarted]), '{}') FROM (
             SELECT v.scope, v.name, sum(s.jobs) AS jobs, sum(s.unstarted) AS unstarted FROM (
                 SELECT s.tenant, s.queue, s.handler, count(*) AS jobs,
-                    count(*) FILTER (WHERE s.started IS NULL OR s.started <@ pending) AS unstarted
+                    count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
                 FROM meshwork.job_states s WHERE s.state = {CLAIMED} GROUP BY 1, 2, 3
             ) s, meshwork.names_of(scopes, NULL, s.tenant, s.queue, s.handler) v
             GROUP BY 1, 2
@@ -205,7 +205,7 @@ BEGIN
     ));
 END $$;
 
--- Takes a token for each job that the caller has started with a stamp in `stamps`, except for flows that wake and the
+-- Takes a token for each job that the caller has started with a stamp in `stamps`, except for flows that resume and the
 -- jobs in `debited`. Then deletes more full buckets than it can have added.
 CREATE OR REPLACE FUNCTION meshwork.debit(me meshwork.caller, stamps int8range, debited uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -217,7 +217,7 @@ BEGIN
         SELECT v.scope, v.name, sum(s.starts) AS starts FROM (
             SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM meshwork.job_states s
             WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
-                AND NOT {WAKES}
+                AND NOT {RESUMES}
             GROUP BY 1, 2, 3, 4
         ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
@@ -241,7 +241,7 @@ BEGIN
         FROM ROWS FROM (jsonb_to_recordset(released) AS (id uuid, due_for_ms bigint)) WITH ORDINALITY u
         JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
         CROSS JOIN meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
-        WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL AND NOT {WAKES} GROUP BY 1, 2
+        WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL AND NOT {RESUMES} GROUP BY 1, 2
     ),
     -- Parked jobs would otherwise wait for the token that was next.
     woken AS (
