@@ -37,7 +37,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::effect::{Effect, Input, InsertPlan, JobSource, OfferPlan};
-use super::affinity::ReservedJobs;
 use super::budget::{CreditReservation, StartBudget};
 use super::capacity::Capacity;
 use super::chunk_buffer::ChunkBuffer;
@@ -48,18 +47,18 @@ use super::lines::Refill;
 use super::nudges::Nudges;
 use super::offers::InTransit;
 use super::order::Deque;
-use super::permits::PermitTracker;
 use super::spilled::Spilled;
 use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
 use crate::bounds::{RIVAL_CHECK, STEAL_BATCH_MAX};
 use crate::dispatch::audit::Audit;
 use crate::dispatch::bounds::{AFFINITY_WAIT, DEQUE_CAPACITY_MAX, OFFER_EXPIRY};
+use crate::dispatch::claim_loop::{ClaimLoop, SentClaim};
 use crate::dispatch::credit::ExecutorPace;
 use crate::dispatch::executor::{self, CompletionBatch};
 use crate::dispatch::notice::Notice;
 use crate::dispatch::placement::{JobPlacement, KnownHandlers};
-use crate::dispatch::polling::{ClaimPoller, ClaimTrigger, PollConfig};
+use crate::dispatch::polling::PollConfig;
 use crate::dispatch::roles::{PeerProfile, Roles};
 use crate::fair::{Overload, Sharing};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
@@ -157,12 +156,9 @@ struct ClaimInFlight {
     sent_at: Instant,
     /// The deque space that the claim holds.
     max: usize,
-    /// The maximum number of jobs that the claim takes although they are reserved for other nodes.
-    need: usize,
+    sent: SentClaim,
     starts: Option<CreditReservation>,
-    trigger: ClaimTrigger,
     purpose: ClaimPurpose,
-    has_exclusions: bool,
     /// Whether the same request records the results of finished jobs.
     has_completions: bool,
     /// Whether the jobs in the deque are held back until the claim is answered.
@@ -201,17 +197,15 @@ pub struct Dispatcher {
     budget: StartBudget,
     pace: ExecutorPace,
     exclusions: Exclusions,
-    permit_tracker: PermitTracker,
     overload: Overload,
     insert_time: InsertTime,
 
     // What the node knows about the jobs in the store.
-    poller: ClaimPoller,
+    claim_loop: ClaimLoop,
     claim: Option<ClaimInFlight>,
     /// The completions that could share a commit with the next claim, and their priority.
     handover: Option<(CompletionBatch, i16)>,
     spilled: Spilled,
-    affinity: ReservedJobs,
 
     // Stealing.
     transit: InTransit,
@@ -283,13 +277,11 @@ impl Dispatcher {
             budget: StartBudget::default(),
             pace: ExecutorPace::default(),
             exclusions: Exclusions::default(),
-            permit_tracker: PermitTracker::default(),
             insert_time: InsertTime::default(),
-            poller: ClaimPoller::new(&owner.node, polling),
+            claim_loop: ClaimLoop::new(&owner.node, polling, config.affinity_wait),
             claim: None,
             handover: None,
             spilled: Spilled::default(),
-            affinity: ReservedJobs::new(config.affinity_wait),
             transit: InTransit::default(),
             lifelines: Lifelines::new(config.lifelines_max),
             has_grown: false,
@@ -430,7 +422,7 @@ impl Dispatcher {
             if self.claim.is_none() {
                 self.refill(now);
             }
-            if self.poller.take_wake(now, &self.roles) {
+            if self.claim_loop.poller.take_wake(now, &self.roles) {
                 self.wake_peers(Nudge::WAKE);
             }
             if std::mem::take(&mut self.has_grown) {
@@ -453,7 +445,7 @@ impl Dispatcher {
     /// Notifies a node, which may be this one, that the store has jobs for it.
     fn nudge(&mut self, now: Instant, node: NodeId, nudge: Nudge) {
         if node == self.owner.node {
-            self.poller.nudged(now, nudge, &self.roles);
+            self.claim_loop.poller.nudged(now, nudge, &self.roles);
             self.nudge_host(nudge);
         } else if self.nudges.cause(now, &node, nudge) {
             self.schedule_fallback_claim(now, &node, nudge);
@@ -521,7 +513,7 @@ impl Dispatcher {
 
     fn review_suspect_routing(&mut self, now: Instant) {
         if self.exclusions.suspect_routing.review(now, &self.roles) {
-            self.poller.nudged(now, Nudge::WAKE, &self.roles);
+            self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
         }
     }
 
@@ -564,7 +556,7 @@ impl Machine for Dispatcher {
             Input::Generation(generation) if generation == self.owner.generation => {}
             Input::Generation(generation) => {
                 self.owner.generation = generation;
-                self.poller.restart();
+                self.claim_loop.poller.restart();
             }
             Input::LeaseLost => {
                 self.deque.drain();
@@ -584,11 +576,11 @@ impl Machine for Dispatcher {
             Input::Nudged(nudge) if self.closed && nudge != Nudge::WAKE => {
                 self.nudge_groups(now, Nudge::WAKE, |_, _| true);
             }
-            Input::Nudged(nudge) => self.poller.nudged(now, nudge, &self.roles),
+            Input::Nudged(nudge) => self.claim_loop.poller.nudged(now, nudge, &self.roles),
             Input::Notice(Notice::For(node, nudge)) if node != self.owner.node => {
                 self.nudge(now, node, nudge);
             }
-            Input::Notice(notice) => self.poller.notice(now, notice, &self.roles),
+            Input::Notice(notice) => self.claim_loop.poller.notice(now, notice, &self.roles),
             Input::Claimed(answer) => self.claimed(now, answer),
             Input::DueChecked(Some(upcoming)) => self.due_checked(now, &upcoming),
             // The next poll will find any due jobs.
@@ -615,7 +607,7 @@ impl Machine for Dispatcher {
             }
             Input::Unconnected(handlers) => {
                 if !self.exclusions.unconnected.is_subset(&handlers) {
-                    self.poller.nudged(now, Nudge::WAKE, &self.roles);
+                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
                 }
                 self.exclusions.unconnected = handlers;
                 self.release_excluded(now);
@@ -626,7 +618,7 @@ impl Machine for Dispatcher {
                 self.lifelines.forget(&node);
                 // Check the store, because the peer may have stopped before claiming the jobs that
                 // it was nudged about.
-                self.poller.changed(None);
+                self.claim_loop.poller.changed(None);
             }
             Input::Settle { thief, offer, taken } => {
                 let ended = self.transit.settle(&thief, offer, &taken);
@@ -663,13 +655,13 @@ impl Machine for Dispatcher {
         self.exclusions.quarantine.handle_timeout(now, self.router.peers());
         self.drive_quarantine(now);
         if self.exclusions.last_retries.handle_timeout(now) {
-            self.poller.changed(None);
+            self.claim_loop.poller.changed(None);
         }
-        if self.permit_tracker.take_check(now) {
+        if self.claim_loop.permits.take_check(now) {
             self.release_overdue(now);
         }
-        self.affinity.handle_timeout(now);
-        if !self.closed && self.poller.handle_timeout(now, &self.roles) {
+        self.claim_loop.affinity.handle_timeout(now);
+        if !self.closed && self.claim_loop.poller.handle_timeout(now, &self.roles) {
             self.check_due();
         }
         self.advance(now);
@@ -684,7 +676,7 @@ impl Machine for Dispatcher {
             self.unserved.next_deadline(),
             self.deque.next_deadline(),
             self.chunk_buffer.poll_timeout(),
-            self.poller.poll_timeout(&self.roles),
+            self.claim_loop.poller.poll_timeout(&self.roles),
             self.release_hidden_at,
             self.surplus.poll_timeout(),
         ];
@@ -696,8 +688,8 @@ impl Machine for Dispatcher {
             self.exclusions.quarantine.poll_timeout(),
             self.exclusions.suspect_routing.next_deadline(),
             self.exclusions.last_retries.poll_timeout(),
-            self.permit_tracker.poll_timeout(),
-            self.affinity.poll_timeout(),
+            self.claim_loop.permits.poll_timeout(),
+            self.claim_loop.affinity.poll_timeout(),
         ];
         while_open.into_iter().filter(|_| !self.closed).chain(always).flatten().min()
     }

@@ -129,7 +129,7 @@ impl PermitTracker {
     }
 
     /// Records which kinds of permit the jobs of a claim hold.
-    pub(super) fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
+    pub(crate) fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
         for (seen_at, (permit, _)) in self.seen_at.iter_mut().zip(WAITS) {
             seen_at.take_if(|at| !jobs.is_empty() && *at + LIMITED_FOR <= now);
             if jobs.iter().any(|job| job.permit == permit) {

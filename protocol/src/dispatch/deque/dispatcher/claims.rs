@@ -12,21 +12,21 @@
 //!
 //! If the deque is low and the store is empty, the node tries to fill the free space by stealing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ClaimInFlight, ClaimPurpose, Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
 use crate::dispatch::bounds::DEQUE_CAPACITY_MAX;
+use crate::dispatch::claim_loop::{ClaimReply, FollowUp, SentClaim};
 use crate::dispatch::executor;
 use crate::dispatch::polling::{ClaimTrigger, Fill};
 use crate::fair::ClaimFilter;
-use crate::id::{NodeId, Owner};
+use crate::id::Owner;
 use crate::job::obstacle::ExcludedJobs;
 use crate::job::queue::HandlerQueue;
 use crate::job::{ClaimedJob, Permit};
 use crate::store::bounds::SHARED_BATCH_UNITS;
-use crate::store::jobs::affinity::{Claimed, Rival, Routed};
+use crate::store::jobs::affinity::{Claimed, Routed};
 use crate::store::jobs::claims::is_heavy;
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
@@ -43,22 +43,22 @@ impl Dispatcher {
     /// finished job has freed. This runs before queued jobs are dispatched, so that the successors
     /// get the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
-        let Some((freed, priority)) = self.permit_tracker.take_freed() else { return };
+        let Some((freed, priority)) = self.claim_loop.permits.take_freed() else { return };
         // Update the per-node limits first: a tenant may have been excluded only because of the
         // jobs that have just finished.
         self.deque.handle_timeout(now);
         // This node cannot use the freed permit now, for example because jobs with permits already
         // wait here for a slot. A peer may have a free slot for the next job.
-        if self.deque.scarce() > 0 || self.poller.is_backing_off(now) {
+        if self.deque.scarce() > 0 || self.claim_loop.poller.is_backing_off(now) {
             return self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }
         let is_tenant = |jobs| matches!(jobs, ExcludedJobs::Tenant(_) | ExcludedJobs::Kind(..));
         let skips_tenants = self.exclusions().into_iter().any(|(jobs, _)| is_tenant(jobs));
-        if self.permit_tracker.is_offer_due(now, skips_tenants)
+        if self.claim_loop.permits.is_offer_due(now, skips_tenants)
             && self.nudge_groups(now, Nudge { priority, due_in: RIVAL_CHECK }, |_, _| true)
         {
             self.return_handover();
-            return self.poller.defer(now + 2 * RIVAL_CHECK, priority);
+            return self.claim_loop.poller.defer(now + 2 * RIVAL_CHECK, priority);
         }
         // The store serves tenants in turn, so leave room in the claim for one job of each other
         // tenant before the successors.
@@ -66,10 +66,10 @@ impl Dispatcher {
         let has_room = self.taken() + freed + rotation_len <= self.capacity.max() * 7 / 8;
         let (wanted, taken) = (if has_room { freed + rotation_len } else { freed }, self.taken());
         let max = (0..wanted).take_while(|_| self.capacity.acquire_one(taken)).count();
-        self.poller.reported(now, Nudge::now(priority));
+        self.claim_loop.poller.reported(now, Nudge::now(priority));
         if max > 0 {
             let starts = freed.min(self.free_credits().max(self.urgent_room(priority)));
-            let trigger = self.poller.take_trigger();
+            let trigger = self.claim_loop.poller.take_trigger();
             self.send_claim(now, trigger, (max, starts), ClaimPurpose::Successors(priority));
         } else {
             self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
@@ -79,9 +79,9 @@ impl Dispatcher {
     /// Sends a claim that was deferred for lack of a slot, before a lower-priority job takes the
     /// free slot.
     pub(super) fn claim_deferred(&mut self, now: Instant) {
-        let priority = self.permit_tracker.take_deferred();
+        let priority = self.claim_loop.permits.take_deferred();
         if self.outranks(priority) {
-            self.poller.changed(priority);
+            self.claim_loop.poller.changed(priority);
             self.seek_work(now);
             self.claim.iter_mut().for_each(|claim| claim.goes_first = true);
         }
@@ -102,28 +102,29 @@ impl Dispatcher {
             self.budget.in_executor() >= self.pace.slots.max(1) && self.roles.mesh_peers() > 0;
         self.may_steal |= !is_low || (std::mem::replace(&mut self.was_busy, is_busy) && !is_busy);
         if let Some((_, priority)) = self.handover.as_ref().filter(|_| is_low) {
-            self.poller.reported(now, Nudge::now(*priority));
+            self.claim_loop.poller.reported(now, Nudge::now(*priority));
         }
-        let wants_reserved = is_low && self.affinity.is_due(now) && self.need(None) > 0;
+        let wants_reserved = is_low && self.claim_loop.affinity.is_due(now) && self.need(None) > 0;
         if wants_reserved {
-            self.poller.changed(None);
+            self.claim_loop.poller.changed(None);
         }
-        if self.poller.is_due(now, is_low && self.may_steal, &self.roles) {
-            let trigger = self.poller.take_trigger();
+        if self.claim_loop.poller.is_due(now, is_low && self.may_steal, &self.roles) {
+            let trigger = self.claim_loop.poller.take_trigger();
             self.deque.expect_priority(trigger.priority);
             let starts = self.free_credits().div_ceil(2);
             let max = self.acquire_to_claim(now, trigger, starts);
             if max > 0 {
-                self.may_steal |= !wants_reserved && !self.poller.is_polling_quickly(&self.roles);
+                self.may_steal |=
+                    !wants_reserved && !self.claim_loop.poller.is_polling_quickly(&self.roles);
                 return self.send_claim(now, trigger, (max, starts), ClaimPurpose::Work);
             }
-            self.poller.decline(now, trigger, &self.roles);
+            self.claim_loop.poller.decline(now, trigger, &self.roles);
         } else if is_low && self.may_steal {
             let space = self.acquire_to_steal(now);
             self.may_steal = space == 0 && !self.exclusions.leaves_jobs();
             self.effects.extend((space > 0).then_some(Effect::FindWork { space }));
         }
-        self.poller.wait(now, is_low, &self.roles);
+        self.claim_loop.poller.wait(now, is_low, &self.roles);
     }
 
     /// Returns `true` if few queued jobs can start, so that the node looks for more.
@@ -139,7 +140,7 @@ impl Dispatcher {
     /// Returns by how many jobs the deque's length may exceed the credits, or `None` if there is no
     /// such bound.
     fn jobs_ahead(&self) -> Option<usize> {
-        let of_limits = self.permit_tracker.jobs_ahead(&self.pace);
+        let of_limits = self.claim_loop.permits.jobs_ahead(&self.pace);
         of_limits.into_iter().chain(self.unlinked_ahead(self.chunk_size)).min()
     }
 
@@ -164,11 +165,13 @@ impl Dispatcher {
         if self.is_low() || trigger.is_probe {
             // No peer polls the store during this node's window for fast polling, so no share has
             // to be left for peers.
-            let peers = if self.poller.is_in_window() { 0 } else { self.roles.mesh_peers() };
+            let peers =
+                if self.claim_loop.poller.is_in_window() { 0 } else { self.roles.mesh_peers() };
             // Also take the jobs that can start here almost at once, since no other node would be
             // much faster.
             let size = share(self.config.capacity, peers).max(starts).max(self.pace.capacity / 4);
-            let size = if self.poller.was_full() { size.max(self.pace.claim) } else { size };
+            let size =
+                if self.claim_loop.poller.was_full() { size.max(self.pace.claim) } else { size };
             // Other tenants' requests wait while the store executes a claim.
             let backlogs = self.deque.shares().backlogs_if_shared();
             let size = backlogs.map_or(size, |it| size.min(SHARED_BATCH_UNITS * it.max(1)));
@@ -178,7 +181,7 @@ impl Dispatcher {
             }
         }
         let above = trigger.priority.filter(|_| self.outranks(trigger.priority));
-        let Some(above) = above.filter(|above| !self.permit_tracker.defer(*above)) else {
+        let Some(above) = above.filter(|above| !self.claim_loop.permits.defer(*above)) else {
             return 0;
         };
         if self.has_enough_urgent() {
@@ -229,7 +232,7 @@ impl Dispatcher {
             except.tenants.extend(refill.skipped.iter().cloned());
             (except, &refill.gates[..], max)
         } else {
-            self.poller.begin_claim();
+            self.claim_loop.poller.begin_claim();
             (self.deque.begin_claim(), &[][..], self.need(trigger.priority))
         };
         let freed = purpose.freed();
@@ -246,14 +249,11 @@ impl Dispatcher {
         let excludes_lanes = !handlers.is_empty() && !self.roles.group().is_empty();
         let has_exclusions = tenants.len() + handlers.len() + queues.len() + kinds.len() > 0;
         except.handlers.extend(self.hosted.iter().flatten().cloned());
-        let has_rivals = excludes_lanes
-            || self.has_hosted()
-            || self.roles.mesh_peers() > self.roles.group().len();
-        except.yields_except = has_rivals.then(|| self.permit_tracker.overtaken(now));
-        except.reserve = self.affinity.reserve(&self.router, need);
+        except.by_age = freed.is_some();
+        let skips_lanes = excludes_lanes || self.has_hosted();
+        self.claim_loop.constrain(now, (&self.router, &self.roles), &mut except, need, skips_lanes);
         except.chunked = self.chunk_buffer.handlers();
         except.chunked.extend(self.deque.gates().blocking().iter().cloned());
-        except.by_age = freed.is_some() || self.permit_tracker.is_yielding(now);
         let may_start = self.may_start_early(None) && !self.exclusions.last_retries.is_near(now);
         let start = if may_start { starts.min(max) } else { 0 };
         let starts = (start > 0).then(|| self.budget.reserve(now, start, false));
@@ -263,11 +263,9 @@ impl Dispatcher {
             generation,
             sent_at: now,
             max,
-            need,
+            sent: SentClaim { trigger, need, has_exclusions },
             starts,
-            trigger,
             purpose,
-            has_exclusions,
             has_completions: self.handover.is_some(),
             goes_first: start == 0 && self.outranks(freed),
         });
@@ -303,10 +301,10 @@ impl Dispatcher {
         let Some(Claimed { jobs, left, rivals }) = answer else {
             // The claim failed. Remember the priority of the job that triggered the claim, so that
             // the retry makes room for that job even in a full deque.
-            if claim.trigger.priority.is_some() {
-                self.poller.changed(claim.trigger.priority);
+            if claim.sent.trigger.priority.is_some() {
+                self.claim_loop.poller.changed(claim.sent.trigger.priority);
             }
-            return self.poller.failed(now);
+            return self.claim_loop.poller.failed(now);
         };
         let (got, leaves_jobs) = (jobs.len(), self.exclusions.leaves_jobs());
         let (is_full, freed) = (got >= claim.max || is_heavy(&jobs), claim.purpose.freed());
@@ -318,7 +316,7 @@ impl Dispatcher {
         }
         if let ClaimPurpose::Refill(_) = claim.purpose {
             // A refill skips too many jobs to show what the store has.
-            self.permit_tracker.claimed(now, &jobs);
+            self.claim_loop.permits.claimed(now, &jobs);
             return self.receive(now, jobs, false);
         }
         let is_small = got == 1 || got < share(self.config.capacity, 0);
@@ -327,29 +325,35 @@ impl Dispatcher {
             true if is_small && freed.is_none() && self.is_low() => Fill::Share,
             true => Fill::Full,
         };
-        let is_empty = self.poller.claimed(now, claim.trigger, (&jobs, fill), &self.roles);
+        let may_overflow = fill == Fill::Short && !leaves_jobs;
+        let reply = ClaimReply { jobs: &jobs, fill, left, leaves_jobs, may_overflow };
+        let FollowUp { is_empty, owners, route } =
+            self.claim_loop.claimed(now, (&self.router, &self.roles), claim.sent, reply);
         if fill != Fill::Short && !self.unlinked.is_empty() {
             // The job that triggered this claim may still be in the store, and the unlinked peers
             // have not been notified of it.
-            self.poller.keep_report(claim.trigger);
+            self.claim_loop.poller.keep_report(claim.sent.trigger);
         }
-        let excluded = (claim.has_exclusions, leaves_jobs);
-        self.poller.wake_for_excluded(now, (claim.trigger, got), excluded, &self.roles);
-        let may_overflow = fill == Fill::Short && !leaves_jobs;
-        let (nudges, route) =
-            self.affinity.claimed(now, &self.router, left, (got, claim.need), may_overflow);
-        nudges.into_iter().for_each(|(node, priority)| self.nudge(now, node, Nudge::now(priority)));
+        owners.into_iter().for_each(|(node, priority)| self.nudge(now, node, Nudge::now(priority)));
         self.effects.extend(route.map(Effect::Route));
 
-        self.permit_tracker.claimed(now, &jobs);
         let is_reused = !rivals.is_empty() || jobs.iter().any(|job| job.permit == Permit::Scarce);
         if let Some(priority) = freed.filter(|_| !is_reused) {
             self.offer_permit(now, Nudge::now(priority));
         }
-        self.yield_to(now, rivals);
+        let is_hosted =
+            |lane: &HandlerQueue| self.hosted.as_ref().is_some_and(|it| it.contains(&lane.handler));
+        let mesh = (&self.router, &self.roles);
+        for (node, nudge) in self.claim_loop.yield_to(now, mesh, rivals, &is_hosted) {
+            if node == self.owner.node {
+                self.nudge_host(nudge);
+            } else {
+                self.nudge(now, node, nudge);
+            }
+        }
         self.may_steal |= got > 0;
         if self.deque.claimed(now, &jobs)
-            && !claim.has_exclusions
+            && !claim.sent.has_exclusions
             && let Some(priority) = jobs.iter().map(|job| job.spec.priority).max()
         {
             self.spilled
@@ -359,26 +363,11 @@ impl Dispatcher {
         if is_empty {
             self.spilled.keep(claim.sent_at, |of| self.deque.was_skipped(of, claim.sent_at));
             self.deque.drained(now, claim.sent_at);
-            let polls = self.deque.waits_for_shared_limit() && self.poller.poll_after_claim(now);
-            if self.poller.check_after_claim(now) || polls {
+            let polls =
+                self.deque.waits_for_shared_limit() && self.claim_loop.poller.poll_after_claim(now);
+            if self.claim_loop.poller.check_after_claim(now) || polls {
                 self.check_due();
             }
-        }
-    }
-
-    /// Handles the *rivals* of a claim: earlier jobs in other lanes, for which the claim left
-    /// permits unused. Nudges the nodes that serve those lanes, and schedules a check that the
-    /// permits get used.
-    fn yield_to(&mut self, now: Instant, rivals: BTreeMap<HandlerQueue, Rival>) {
-        let router = self.router.clone();
-        for (lane, Rival { priority, seq }) in rivals {
-            let serves = |node: &NodeId, _| router.peers().runs(node, &lane);
-            let is_served = self.nudge_groups(now, Nudge::now(priority), serves)
-                || self.is_hosted(&lane.handler);
-            self.nudge_host(Nudge::now(priority));
-            let due_in = RIVAL_CHECK * u32::from(is_served);
-            self.poller.reported(now, Nudge { priority: i16::MIN, due_in });
-            self.permit_tracker.yielded(now, lane, seq, is_served);
         }
     }
 
@@ -388,7 +377,7 @@ impl Dispatcher {
 
     pub(super) fn due_checked(&mut self, now: Instant, upcoming: &Upcoming) {
         self.deque.expect_priority(upcoming.highest);
-        if self.poller.due_checked(now, upcoming, &self.roles)
+        if self.claim_loop.poller.due_checked(now, upcoming, &self.roles)
             && let Some(priority) = upcoming.highest
         {
             self.deque.make_way(now, priority, &upcoming.tenants, self.capacity.max());
@@ -396,10 +385,10 @@ impl Dispatcher {
     }
 
     pub(super) fn routed(&mut self, now: Instant, routed: Routed) {
-        self.affinity.routed(now, !routed.is_empty());
+        self.claim_loop.affinity.routed(now, !routed.is_empty());
         for (node, priority) in routed {
             if node == self.owner.node {
-                self.poller.changed(Some(priority));
+                self.claim_loop.poller.changed(Some(priority));
                 self.nudge_host(Nudge::now(priority));
             } else {
                 self.nudge(now, node, Nudge::now(priority));

@@ -589,8 +589,8 @@ impl Model {
             "a job waits beside a credit"
         );
         let has_room =
-            it.is_low() && self.free() > 0 && it.permit_tracker.jobs_ahead(&it.pace).is_none();
-        let is_waiting = self.claim.is_some() || it.poller.is_backing_off(self.now);
+            it.is_low() && self.free() > 0 && it.claim_loop.permits.jobs_ahead(&it.pace).is_none();
+        let is_waiting = self.claim.is_some() || it.claim_loop.poller.is_backing_off(self.now);
         assert!(!self.is_nudged || !has_room || is_waiting, "a nudge was lost");
         (0..3).for_each(|n| self.check_reasons(&JobSpec { tenant: tenant(n), ..spec(0) }));
     }

@@ -9,7 +9,7 @@ use crate::time::Instant;
 impl Dispatcher {
     /// Sends a refill, if a gate needs one and the deque has space. No claim may be in flight.
     pub(super) fn refill(&mut self, now: Instant) {
-        if self.handover.is_some() || self.poller.is_backing_off(now) {
+        if self.handover.is_some() || self.claim_loop.poller.is_backing_off(now) {
             return;
         }
         // If the deque is low, ordinary claims serve the open gates.

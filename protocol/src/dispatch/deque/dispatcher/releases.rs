@@ -121,7 +121,9 @@ impl Dispatcher {
                 quarantine::Effect::Changed(change) => {
                     self.effects.push_back(Effect::Quarantine(change));
                 }
-                quarantine::Effect::Open => self.poller.nudged(now, Nudge::WAKE, &self.roles),
+                quarantine::Effect::Open => {
+                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles)
+                }
                 quarantine::Effect::Hold => {
                     let quarantine = &self.exclusions.quarantine;
                     let is_held = |entry: &DequeEntry| quarantine.diverts(&entry.job.spec);
@@ -166,8 +168,8 @@ impl Dispatcher {
         };
         let entries = take_where(now, &mut self.deque, &mut self.chunk_buffer, is_overdue);
         self.release(now, all(entries, ReleaseReason::NoSlot));
-        self.permit_tracker.check_by(buffered.into_values().filter(|at| *at > now));
-        self.permit_tracker.watch(self.deque.entries());
+        self.claim_loop.permits.check_by(buffered.into_values().filter(|at| *at > now));
+        self.claim_loop.permits.watch(self.deque.entries());
     }
 
     /// Releases the jobs that a per-node limit has blocked for too long although slots are free.
@@ -233,7 +235,7 @@ impl Dispatcher {
                 }
                 ReleaseReason::NoSlot => {
                     self.leave_in_store(now, &spec);
-                    self.poller.changed(None);
+                    self.claim_loop.poller.changed(None);
                     self.give_up_permit(now, spec.priority);
                     false
                 }
@@ -257,7 +259,7 @@ impl Dispatcher {
     /// Records that this node released a permit for lack of a slot, and nudges one peer in each
     /// group of nodes with the same handlers.
     pub(super) fn give_up_permit(&mut self, now: Instant, priority: i16) {
-        self.permit_tracker.stall(priority);
+        self.claim_loop.permits.stall(priority);
         self.announce_release(now, priority);
     }
 

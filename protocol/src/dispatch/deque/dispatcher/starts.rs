@@ -56,7 +56,7 @@ impl Dispatcher {
             {
                 self.bypass(now, entry, true);
             } else {
-                self.permit_tracker.watch([&entry]);
+                self.claim_loop.permits.watch([&entry]);
                 self.deque.push(entry);
                 self.has_grown = true;
             }
@@ -80,7 +80,7 @@ impl Dispatcher {
         }
         self.deque.handle_timeout(now);
         if let Some(priority) = self.deque.take_awaited(now) {
-            self.poller.nudged(now, Nudge::now(priority), &self.roles);
+            self.claim_loop.poller.nudged(now, Nudge::now(priority), &self.roles);
         }
     }
 
@@ -239,7 +239,7 @@ impl Dispatcher {
             }
             ExecutorReport::BlockedKinds(blocking) => {
                 if !self.exclusions.blocking.is_subset(&blocking) {
-                    self.poller.nudged(now, Nudge::WAKE, &self.roles);
+                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
                 }
                 self.exclusions.blocking = blocking;
                 self.release_excluded(now);
@@ -247,17 +247,17 @@ impl Dispatcher {
             ExecutorReport::AbandonedThreads(count) => self.deque.set_abandoned_threads(now, count),
             ExecutorReport::ExclusiveRun(is_active) => {
                 if !is_active {
-                    self.poller.nudged(now, Nudge::WAKE, &self.roles);
+                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
                     self.has_grown = true;
                 }
                 self.exclusions.suspect_routing.is_active = is_active;
                 self.release_excluded(now);
             }
-            ExecutorReport::Requeued(nudge) => self.poller.reported(now, nudge),
-            ExecutorReport::PermitFreed => _ = self.poller.changed(None),
+            ExecutorReport::Requeued(nudge) => self.claim_loop.poller.reported(now, nudge),
+            ExecutorReport::PermitFreed => _ = self.claim_loop.poller.changed(None),
             ExecutorReport::Attempt { job, has_failed } => {
                 if !has_failed && self.exclusions.last_retries.succeeded(&job) {
-                    self.poller.changed(None);
+                    self.claim_loop.poller.changed(None);
                 }
                 self.exclusions.quarantine.record(now, &job, has_failed, self.router.peers());
                 self.drive_quarantine(now);
@@ -266,7 +266,7 @@ impl Dispatcher {
                 if let Some(job) = last.filter(|_| self.unlinked.contains(&node)) {
                     self.exclusions.last_retries.moved(job, now + nudge.due_in);
                 }
-                self.poller.moved_retry(now + nudge.due_in);
+                self.claim_loop.poller.moved_retry(now + nudge.due_in);
                 self.nudge(now, node, nudge);
             }
         }
@@ -279,11 +279,11 @@ impl Dispatcher {
             None => self.deque.leave_chunk(now, &left.job.spec),
         }
         if left.ran.is_some() {
-            return self.permit_tracker.finished(left);
+            return self.claim_loop.permits.finished(left);
         }
         // The job left without running. A changed limit may have revoked its claim and those of
         // other jobs, so check the store.
-        self.poller.changed(None);
+        self.claim_loop.poller.changed(None);
         if left.job.permit != Permit::None || !self.unlinked.is_empty() {
             self.give_up_permit(now, left.job.spec.priority);
         }

@@ -32,7 +32,7 @@ impl Dispatcher {
         if unlinked != self.unlinked {
             // Check the store, because a peer that has left may not have claimed the jobs that it
             // was last nudged about.
-            self.poller.changed(None);
+            self.claim_loop.poller.changed(None);
             self.unlinked = unlinked;
         }
     }
@@ -41,7 +41,7 @@ impl Dispatcher {
     /// `chunk_size` jobs. Returns `None` if every peer can steal.
     pub(super) fn unlinked_ahead(&self, chunk_size: usize) -> Option<usize> {
         (!self.unlinked.is_empty()).then(|| {
-            let soon = if self.permit_tracker.is_stalled() {
+            let soon = if self.claim_loop.permits.is_stalled() {
                 0
             } else {
                 self.pace.jobs_within(UNLINKED_AHEAD)
@@ -82,7 +82,7 @@ impl Dispatcher {
     pub(super) fn schedule_fallback_claim(&mut self, now: Instant, node: &NodeId, nudge: Nudge) {
         if self.unlinked.binary_search(node).is_ok() {
             let nudge = Nudge { due_in: nudge.due_in.saturating_add(UNLINKED_HEAD_START), ..nudge };
-            self.poller.reported(now, nudge);
+            self.claim_loop.poller.reported(now, nudge);
             self.nudge_host(nudge);
         }
     }

@@ -68,7 +68,7 @@ fn due_checked(
 }
 
 fn next_ms(it: &Dispatcher) -> u64 {
-    it.poller.poll_timeout(&it.roles).expect("a timer").as_micros() / 1_000
+    it.claim_loop.poller.poll_timeout(&it.roles).expect("a timer").as_micros() / 1_000
 }
 
 fn wait(it: &mut Dispatcher, ms: u64) -> Vec<String> {
