@@ -18,11 +18,12 @@ use meshwork_protocol::dispatch::executor::Serial;
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::trace::TraceContext;
-use meshwork_protocol::job::{AttemptEnd, JobSpec};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
-use crate::jobs::runner::{Attempt, HandlerRunner, Handlers};
+use crate::jobs::runner::{Attempt, Extensions, HandlerRunner, Handlers};
+use crate::jobs::steps::Steps;
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::{ExecutorOptions, FairExecutor};
 use crate::runtime::guard::{Guarded, guarded};
@@ -189,7 +190,7 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
     let (cancelled, steps) = (attempt.cancelled.clone(), attempt.steps.clone());
     let (job, extensions) = (attempt.job.clone(), attempt.extensions.clone());
     let run = Guarded::new(WORK.scope(Some(job.clone()), async move { runner.run(attempt).await }));
-    let mut end = tokio::select! {
+    let end = tokio::select! {
         biased;
         end = timed(limit, run) => end,
         () = cancelled_for(cancelled, grace) => AttemptEnd::Cancelled,
@@ -201,6 +202,18 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
     if let Some(output) = steps.output.get() {
         Box::pin(output.finish()).await;
     }
+    plan_retry(end, &**runner, &job, &steps, &extensions)
+}
+
+/// Adds to a failed attempt's outcome what decides its retry: the handler's own backoff, the flow's
+/// deadline, and whether a step has reset the count of attempts.
+fn plan_retry(
+    mut end: AttemptEnd,
+    runner: &dyn HandlerRunner,
+    job: &ClaimedJob,
+    steps: &Steps,
+    extensions: &Extensions,
+) -> AttemptEnd {
     let has_renewed = steps.get().is_some_and(|flow| flow.journal.has_renewed);
     if let AttemptEnd::Retry { after, .. }
     | AttemptEnd::TimedOut { after, .. }
@@ -208,10 +221,10 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
         && after.is_none()
         && job.spec.overrides.retry.is_none()
     {
-        *after = custom_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
+        *after = custom_backoff(runner, if has_renewed { 1 } else { job.attempt });
     }
     if let Some(flow) = steps.get() {
-        flow.journal.meet_deadline(&mut end, &job, runner.retries().policy, extensions.now_ms());
+        flow.journal.meet_deadline(&mut end, job, runner.retries().policy, extensions.now_ms());
     }
     match end {
         AttemptEnd::Retry { .. }

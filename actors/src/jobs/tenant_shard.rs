@@ -16,10 +16,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::FutureExt as _;
-use futures_util::future::Abortable;
-use meshwork_protocol::dispatch::executor::Input;
+use futures_util::future::{Abortable, LocalBoxFuture};
+use meshwork_protocol::dispatch::executor::{Input, Serial};
 use meshwork_protocol::fair::TenantOptionsMap;
-use tracing::Instrument;
+use meshwork_protocol::flow::failed_step::FailedStep;
+use meshwork_protocol::id::Generation;
+use meshwork_protocol::job::{AttemptEnd, JobSpec};
+use tracing::{Instrument, Span};
 
 use crate::jobs::attempt::{
     Leased, Polling, executor_for, run_attempt, span_of, warn_of_long_poll,
@@ -28,7 +31,7 @@ use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, HookGuard, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::records;
-use crate::jobs::runner::Handlers;
+use crate::jobs::runner::{Attempt, Handlers};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
@@ -60,10 +63,15 @@ pub struct Setup {
 
 /// The actor that polls job handlers on one thread.
 pub struct TenantShard {
-    setup: Setup,
     executor: FairExecutor,
+    attempts: Rc<Attempts>,
+}
+
+/// What the attempts of a shard have in common.
+struct Attempts {
+    setup: Setup,
     answers: InputBatcher,
-    warnings: Rc<Throttle>,
+    warnings: Throttle,
 }
 
 impl TenantShard {
@@ -72,7 +80,8 @@ impl TenantShard {
     pub fn new(setup: Setup, answered: Recipient<Answered>) -> Self {
         let executor = executor_for(setup.tenants.clone(), &setup.metrics);
         let answers = InputBatcher { to: Rc::new(answered), pending: Rc::default() };
-        Self { setup, executor, answers, warnings: Rc::default() }
+        let attempts = Rc::new(Attempts { setup, answers, warnings: Throttle::default() });
+        Self { executor, attempts }
     }
 }
 
@@ -92,7 +101,7 @@ impl Handler<Begin> for TenantShard {
         // Skip the handlers that the executor has withdrawn from this shard, since they start
         // elsewhere.
         let begin = handlers.iter().filter(|handler| !handler.is_taken.load(Ordering::Acquire));
-        self.setup.metrics.record_queue_times(begin.map(queued).collect());
+        self.attempts.setup.metrics.record_queue_times(begin.map(queued).collect());
         handlers.into_iter().for_each(|handler| self.begin(handler));
     }
 }
@@ -100,74 +109,81 @@ impl Handler<Begin> for TenantShard {
 impl TenantShard {
     fn begin(&self, handler: NewHandler) {
         let NewHandler { serial, attempt, generation, is_taken, registration, alive } = handler;
-        let span = span_of(&attempt);
-        let spec = attempt.job.spec.clone();
-        let tenant = spec.tenant.clone();
-        let (shard, warnings) = (self.setup.shard, self.warnings.clone());
-        let answers = self.answers.clone();
-        let on_long_poll = move |took: Duration| {
-            answers.send(Input::Unblocked { shard });
-            warn_of_long_poll(&warnings, &spec, took);
-        };
-        let hooks = (!self.setup.hooks.is_empty()).then(|| self.setup.hooks.clone());
-        // Boxed, because the task is moved several times and most nodes have no hooks.
-        let hooks = hooks.map(|hooks| (hooks, Box::new(attempt.clone())));
-        let steps = attempt.steps.clone();
-        let (metrics, job, waited) =
-            (self.setup.metrics.clone(), attempt.job.clone(), attempt.waited);
-        let leased = Leased {
-            identity: self.setup.identity.clone(),
-            generation,
-            serial,
-            polling: self.setup.polling.clone(),
-            on_long_poll,
-            inner: Box::pin(run_attempt(
-                self.setup.handlers.clone(),
-                attempt,
-                self.setup.cancel_grace,
-            )),
-        };
-        let (answers, of_attempt) = (self.answers.clone(), span.clone());
+        let (span, tenant) = (span_of(&attempt), attempt.job.spec.tenant.clone());
+        let (attempts, of_attempt) = (self.attempts.clone(), span.clone());
         let run = async move {
             // The executor can withdraw the handler until its first poll, because an earlier
-            // handler may block this shard.
-            if is_taken.swap(true, Ordering::AcqRel) {
-                // The executor has withdrawn the handler, which runs elsewhere.
-                return;
+            // handler may block this shard. It then runs elsewhere.
+            if !is_taken.swap(true, Ordering::AcqRel) {
+                attempts.execute(serial, generation, attempt, &of_attempt).await;
             }
-            // The start counts only now, because a withdrawn attempt may start on another node.
-            records::started(&metrics, &job.spec, &leased.identity.node, waited);
-            let hooked = hooks.map(|(hooks, attempt)| Box::new(HookGuard::begin(hooks, *attempt)));
-            let mut log = AttemptLog::if_enabled();
-            let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
-            let failed_step = steps.get().and_then(|flow| flow.journal.failed_steps.failed_step());
-            // This ends the flow's subscription to the store's hints before its next attempt can
-            // begin.
-            drop(steps);
-            let result = AttemptResult::of(end.as_ref());
-            of_attempt.record("outcome", result.name());
-            if let Some(error) = result.error() {
-                traces::fail(&of_attempt, error);
-                if let Some(failed_step) = failed_step {
-                    log.get_or_insert_default().push(failed_step.event(unix_ms()));
-                }
-                if let Some(log) = log.and_then(|it| it.to_json()) {
-                    answers.send(Input::Logged { serial, log });
-                }
-            }
-            if let Some(hooked) = hooked {
-                hooked.end(result);
-            }
-            answers.send(match end {
-                Some(end) => Input::Returned { serial, end },
-                None => Input::LeaseExpired { serial },
-            });
         };
         let run = Abortable::new(run.instrument(span), registration);
         // `map` drops the handler before its closure drops `alive`. An async block would reserve
         // memory for `run` twice.
         let spawned = self.executor.spawn(tenant, run.map(|_| drop(alive)));
         debug_assert!(spawned.is_ok(), "it has no bounds");
+    }
+}
+
+impl Attempts {
+    /// The life of an attempt, from its committed start until `TenantExecutor` gets the outcome to
+    /// commit.
+    async fn execute(&self, serial: Serial, generation: Generation, attempt: Attempt, span: &Span) {
+        let Setup { identity, metrics, handlers, hooks, cancel_grace, .. } = &self.setup;
+        let (job, steps) = (attempt.job.clone(), attempt.steps.clone());
+        records::started(metrics, &job.spec, &identity.node, attempt.waited);
+        // Boxed, because most nodes have no hooks.
+        let hooks =
+            (!hooks.is_empty()).then(|| Box::new(HookGuard::begin(hooks.clone(), attempt.clone())));
+        let log = AttemptLog::if_enabled();
+
+        let run = Box::pin(run_attempt(handlers.clone(), attempt, *cancel_grace));
+        let run = self.while_leased(serial, generation, &job.spec, run);
+        let end = attempt_log::CURRENT.scope(log.clone(), run).await;
+
+        let failed_step = steps.get().and_then(|flow| flow.journal.failed_steps.failed_step());
+        // This ends the flow's subscription to the store's hints before its next attempt can begin.
+        drop(steps);
+        let result = AttemptResult::of(end.as_ref());
+        span.record("outcome", result.name());
+        if let Some(error) = result.error() {
+            traces::fail(span, error);
+            self.send_log(serial, log, failed_step);
+        }
+        if let Some(hooks) = hooks {
+            hooks.end(result);
+        }
+        self.answers.send(match end {
+            Some(end) => Input::Returned { serial, end },
+            None => Input::LeaseExpired { serial },
+        });
+    }
+
+    /// Polls `inner` only while the node has its lease, and reports a poll that blocked the thread.
+    fn while_leased<'a>(
+        &'a self,
+        serial: Serial,
+        generation: Generation,
+        job: &'a JobSpec,
+        inner: LocalBoxFuture<'static, AttemptEnd>,
+    ) -> impl Future<Output = Option<AttemptEnd>> + 'a {
+        let on_long_poll = move |took: Duration| {
+            self.answers.send(Input::Unblocked { shard: self.setup.shard });
+            warn_of_long_poll(&self.warnings, job, took);
+        };
+        let (identity, polling) = (self.setup.identity.clone(), self.setup.polling.clone());
+        Leased { identity, generation, serial, polling, on_long_poll, inner }
+    }
+
+    /// Sends the log of a failed attempt, which is stored with its error.
+    fn send_log(&self, serial: Serial, mut log: Option<AttemptLog>, step: Option<FailedStep>) {
+        if let Some(step) = step {
+            log.get_or_insert_default().push(step.event(unix_ms()));
+        }
+        if let Some(log) = log.and_then(|it| it.to_json()) {
+            self.answers.send(Input::Logged { serial, log });
+        }
     }
 }
 
