@@ -11,8 +11,9 @@ pub const CLAIM_MAX: usize = 1_024;
 /// The size of its jobs' arguments at which a claim takes no more jobs.
 pub const CLAIM_BYTES_MAX: usize = 8 << 20;
 
-/// The size of the deleted jobs, with their journals and output, at which a SQLite transaction
-/// leaves the rest of a deletion to the next one. Other writers wait for that transaction.
+/// The size of the deleted jobs, with their journals and output, at which a transaction leaves the
+/// rest of a deletion to the next one. On SQLite, other writers wait for that transaction. On
+/// PostgreSQL, a larger one could time out on every try.
 pub const DELETE_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum number of scheduled and failed jobs that one claim moves to the queued state,

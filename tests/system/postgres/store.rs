@@ -437,3 +437,34 @@ async fn connections_use_tls_and_verify_certificates_when_configured() {
         connect(PostgresOptions::new(&url(&roots("other.crt"))).unwrap()).await.err().unwrap();
     assert!(error.to_string().contains("certificate"), "{error}");
 }
+
+#[test_macros::actix]
+async fn large_deletion_is_complete_but_takes_several_transactions() {
+    let t = Subject::postgres().await;
+    let ask_server = |sql: &str| SERVER.ask(&t.database(), sql);
+    // Uncompressed, 40 jobs of 1 MiB fill two transactions and half of a third.
+    ask_server(
+        "ALTER TABLE meshwork.jobs ALTER arguments SET STORAGE EXTERNAL;
+        CREATE TABLE deletions (tx bigint);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO public.deletions VALUES (txid_current()); RETURN NULL; END';
+        CREATE TRIGGER note AFTER DELETE ON meshwork.jobs FOR EACH ROW EXECUTE FUNCTION note()",
+    );
+    for by_id in [false, true] {
+        for n in 1..=40 {
+            let job = JobSpec { arguments: "1".repeat(1 << 20).into(), ..spec(n) };
+            insert(&t.store, &owner("a", 1), vec![unclaimed(job, "a")]).await;
+        }
+        let jobs: Vec<_> = (1..=40).map(id).collect();
+        ask(&t.store, Cancel { jobs: jobs.clone() }).await.unwrap();
+        if by_id {
+            assert_eq!(ask(&t.store, Delete { jobs: jobs.clone() }).await, Ok(jobs));
+        } else {
+            let prune = Prune { state: JobState::Cancelled, age: Duration::ZERO, max: 99 };
+            assert_eq!(ask(&t.store, prune).await, Ok(40));
+        }
+        let sizes = "WITH d AS (DELETE FROM deletions RETURNING tx)
+            SELECT string_agg(jobs::text, ' ' ORDER BY tx) FROM (SELECT tx, count(*) AS jobs FROM d GROUP BY 1) t";
+        assert_eq!(ask_server(sizes), "16 16 8");
+    }
+}

@@ -15,7 +15,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::queues::NUDGE;
-use super::retention::DELETE;
+use super::retention::{DELETE, delete_in_parts};
 use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::maintenance::{catch_up, settle_rest};
 use crate::store::postgres::query::query;
@@ -28,7 +28,7 @@ const AWAIT_SINGLE: &str = "
     SELECT 1 FROM meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
 /// Like [`AWAIT_SINGLE`], for a finished job and with the stronger lock that a deletion needs.
 const AWAIT_SINGLE_FINISHED: &str = "
-    SELECT 1 FROM meshwork.job_states
+    SELECT FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
 /// Makes the jobs `$1` due now. If `$2` is true, only halted flows are changed. For a flow, this
 /// also ends all step backoffs and the next sleeps, which are chosen as in `skipped_ms`.
@@ -108,13 +108,14 @@ impl Task for Delete {
         // prerequisites from deletion.
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
-        let delete = async |conn: &PgConnection| {
+        let delete = |_| {
             let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
             let mut queries = vec![query!(AWAIT_SINGLE_FINISHED, &*ids)];
             queries.extend(states.map(|state| query!(DELETE, i16::from(state.number()), &*ids)));
-            let rows = conn.commit(&queries).await?;
-            changed(&self.jobs, &rows[1..])
+            queries
         };
-        session.transact(AccessMode::Once, deadline, delete).await
+        let deleted = delete_in_parts(session, (AccessMode::Once, deadline), &delete).await?;
+        let mut deleted: HashSet<Uuid> = deleted.iter().map(|it| uuid(&it.id)).collect();
+        Ok(self.jobs.iter().copied().filter(|job| deleted.remove(&uuid(job))).collect())
     }
 }

@@ -16,7 +16,8 @@ use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
 /// Builds a statement that deletes selected jobs in the final state `$1`, except those with
-/// unfinished dependants.
+/// unfinished dependants. It stops after the job with which they reach `DELETE_BYTES_MAX`, and its
+/// third column then says that jobs are left.
 ///
 /// A deleted job may have a serial key whose next job has not been released yet. That next job is
 /// added to `unsettled`.
@@ -32,7 +33,7 @@ macro_rules! delete {
     ($which:expr, $limit:literal) => {
         concat!("
     WITH locked AS MATERIALIZED (
-        SELECT s.ctid FROM meshwork.job_states s
+        SELECT s.ctid, s.id, s.has_steps, pg_column_size(s.result) AS bytes FROM meshwork.job_states s
         WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
@@ -41,8 +42,16 @@ macro_rules! delete {
             AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
         ", $limit, " FOR UPDATE OF s SKIP LOCKED
     ),
+    part AS MATERIALIZED (
+        SELECT ctid FROM (
+            SELECT l.ctid, sum(
+                coalesce(l.bytes, 0) + (SELECT pg_column_size(j.arguments) FROM meshwork.jobs j WHERE j.id = l.id)
+                + CASE WHEN l.has_steps THEN meshwork.journal_bytes(l.id) ELSE 0 END
+            ) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier FROM locked l
+        ) l WHERE coalesce(earlier, 0) < {DELETE_BYTES_MAX}
+    ),
     old AS (
-        DELETE FROM meshwork.job_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM locked))
+        DELETE FROM meshwork.job_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM part))
         RETURNING id, has_steps, finished_ms, tenant, serial_key
     ),
     next AS (
@@ -76,7 +85,7 @@ macro_rules! delete {
             AND abs(meshwork.server_ms() - deleted_ms) > 1000
     ),
     bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
-    SELECT id, finished_ms FROM old")
+    SELECT id, finished_ms, (SELECT count(*) FROM part) < (SELECT count(*) FROM locked) FROM old")
     };
 }
 /// Extends a SQL condition to exclude the jobs that retention keeps: actor messages that succeeded
@@ -118,6 +127,37 @@ const PRUNE_LISTED: &str = delete!(
 /// Deletes the jobs `$2`, however recently they finished.
 pub(crate) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
 
+/// Commits the `queries`, which end with deletions, until these are complete. `queries` gets the
+/// number of jobs that were deleted so far. Returns the rows of those jobs.
+pub(super) async fn delete_in_parts<'a>(
+    session: &mut PgSession,
+    (mode, deadline): (AccessMode, Instant),
+    queries: &dyn Fn(usize) -> Vec<Query<'a>>,
+) -> StoreResult<Vec<DeletedJob>> {
+    let mut deleted = Vec::new();
+    loop {
+        let part = async |conn: &PgConnection| {
+            let rows = conn.commit(&queries(deleted.len())).await?;
+            let job = |row: &Row| {
+                let (id, finished_ms) = (job_id(row.try_get(0)?), row.try_get(1)?);
+                Ok((DeletedJob { id, finished_ms }, row.try_get(2)?))
+            };
+            rows.iter().flatten().filter(|row| !row.is_empty()).map(job).collect()
+        };
+        let part: Vec<(DeletedJob, bool)> = session.transact(mode, deadline, part).await?;
+        deleted.extend(part.iter().map(|(job, _)| job));
+        if !part.iter().any(|(_, is_partial)| *is_partial) {
+            return Ok(deleted);
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct DeletedJob {
+    pub(super) id: JobId,
+    finished_ms: Option<i64>,
+}
+
 /// Reusing the space of deleted rows is left to autovacuum.
 impl Task for Shrink {
     async fn run(&self, _: &mut PgSession, _: Instant) -> StoreResult<bool> {
@@ -135,16 +175,14 @@ impl Task for Prune {
         // Resume at the saved cursor, then rescan from the start for jobs that were locked or still
         // needed when the cursor passed them.
         for from_ms in session.pruned_ms.remove(&state).into_iter().chain([i64::MIN]) {
-            let left = (max - deleted) as i64;
-            let prune = async |conn: &PgConnection| {
-                let rows =
-                    conn.commit(&[query!(PRUNE, state, millis(self.age), left, from_ms)]).await?;
-                rows.iter().flatten().map(|row| Ok(row.try_get(1)?)).collect()
-            };
-            let times: Vec<i64> = session.transact(AccessMode::Idempotent, deadline, prune).await?;
-            deleted += times.len();
+            let left = max - deleted;
+            let prune =
+                |done| vec![query!(PRUNE, state, millis(self.age), (left - done) as i64, from_ms)];
+            let jobs = delete_in_parts(session, (AccessMode::Idempotent, deadline), &prune).await?;
+            deleted += jobs.len();
             if deleted == max {
-                let last = times.into_iter().max().filter(|_| max == PRUNE_MAX);
+                let last = jobs.iter().filter_map(|it| it.finished_ms).max();
+                let last = last.filter(|_| max == PRUNE_MAX);
                 session.pruned_ms.extend(last.map(|ms| (state, ms)));
                 break;
             }
@@ -157,12 +195,9 @@ impl Task for PruneListed {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
         let (state, ids) =
             (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
-        let prune = async |conn: &PgConnection| {
-            let rows =
-                conn.commit(&[query!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
-            rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
-        };
-        session.transact(AccessMode::Idempotent, deadline, prune).await
+        let prune = |_| vec![query!(PRUNE_LISTED, state, &*ids, number(self.until_ms))];
+        let jobs = delete_in_parts(session, (AccessMode::Idempotent, deadline), &prune).await?;
+        Ok(jobs.iter().map(|it| it.id).collect())
     }
 }
 

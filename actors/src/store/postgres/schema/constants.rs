@@ -162,6 +162,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "LARGEST_JOBS_PER_CLAIM" => {
             &const { store::bounds::CLAIM_BYTES_MAX / meshwork_protocol::bounds::ARGUMENT_BYTES_MAX }
         }
+        "DELETE_BYTES_MAX" => &store::bounds::DELETE_BYTES_MAX,
         "PROMOTE_MAX" => &store::bounds::PROMOTE_MAX,
         "RESUMING_SKIPPED_MAX" => &limits::bounds::RESUMING_SKIPPED_MAX,
         "RIVALS_MAX" => &limits::bounds::RIVALS_MAX,

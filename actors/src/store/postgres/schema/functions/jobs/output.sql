@@ -71,3 +71,10 @@ BEGIN
         ), 0) FROM unnest(ids) WITH ORDINALITY u(id, nth) ORDER BY u.nth
     );
 END $$;
+
+-- Returns the stored size of a job's steps and output.
+CREATE OR REPLACE FUNCTION meshwork.journal_bytes(of_job uuid) RETURNS bigint LANGUAGE plpgsql {INDEX_PLANS} AS $$
+BEGIN
+    RETURN (SELECT coalesce(sum(pg_column_size(w.result)), 0) FROM meshwork.steps w WHERE w.job = of_job)
+        + (SELECT coalesce(sum(pg_column_size(o.body)), 0) FROM meshwork.output o WHERE o.job = of_job);
+END $$;
