@@ -51,6 +51,8 @@ pub struct ClaimFilter {
     pub queues: QueueSet,
     /// The pairs of tenant and handler to skip.
     pub kinds: BlockedKinds,
+    /// The lowest priority to select. Only a store sets this, between the parts of one claim.
+    pub lowest: Option<i32>,
     /// Whether crash suspects are skipped.
     pub suspects: bool,
     /// The conditions for taking jobs whose routing keys belong to other nodes. With `None`, such

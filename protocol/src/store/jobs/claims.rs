@@ -151,6 +151,8 @@ pub struct ClaimRotation {
     left: Vec<ReservedRange>,
     /// The unfinished rounds at limit keys.
     pub key_rounds: KeyRounds,
+    /// The tenant whose held flows were visited last.
+    pub resumed: Option<Tenant>,
 }
 
 /// A round among tenants that stopped early because the claim was full.
@@ -185,12 +187,13 @@ impl ClaimRotation {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
         let (taken, known, reserved) = (Vec::new(), IndexMap::new(), Reserved::default());
         let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
-        if max > 0 && is_first && self.nth_claim().is_multiple_of(REVERSE_EVERY) {
+        if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
         }
         while claim.taken.len() < max
             && !claim.reserved.has_enough
             && let Some(priority) = handlers.iter().map(|(_, level)| *level).max()
+            && tenants.lowest.is_none_or(|lowest| i32::from(priority) >= lowest)
         {
             let here = handlers.iter().filter(|(_, highest)| *highest == priority);
             let here = here.map(|(handler, _)| *handler).collect();
@@ -219,11 +222,6 @@ impl ClaimRotation {
             });
         self.left = left.collect();
         Ok(claim.taken)
-    }
-
-    /// Returns the number of the current claim, from 1.
-    pub fn nth_claim(&self) -> u64 {
-        self.claims + 1
     }
 
     /// Ends a claim, and returns the jobs that it found to be reserved for other nodes.

@@ -9,9 +9,13 @@ pub const SHARE_MAX: usize = 8 * SETTLE_MAX;
 /// The maximum number of parked jobs that one claim queues again. No claim could take more.
 pub const UNPARK_MAX: usize = CLAIM_MAX;
 
-/// In each lane, a claim looks at this many more resuming flows than it can take, because some may
-/// lack a permit. Those behind them wait for a later claim, or for a token.
-pub const RESUMING_SKIPPED_MAX: usize = 64;
+/// In each lane, a claim looks at this many more of a tenant's resuming flows than it can take,
+/// because some may lack a permit. Those behind them wait for a later claim, or for a token.
+pub const RESUMING_SKIPPED_MAX: usize = 16;
+
+/// The number of times that a claim looks in vain for a tenant's held flows. The next claim
+/// continues with the following tenant.
+pub const RESUMING_VISITS_MAX: usize = 32;
 
 /// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
 /// example because they were cancelled.

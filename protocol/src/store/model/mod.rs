@@ -292,7 +292,10 @@ impl JobTable {
         self.note_write(&row);
         self.counts.set(row.state, self.counts.of(row.state) - 1);
         self.bursts.remove(seq, &row);
-        self.gates.remove_resuming(seq, &row);
+        if row.is_due_to_resume() {
+            let lane = HandlerQueue::of(&row.spec);
+            remove_due(&mut self.gates.resuming, &lane, row.spec.priority, &row.due_job(seq));
+        }
         if row.state == JobState::Dead {
             self.dead.remove(&(row.finished_ms, seq));
         }
@@ -344,7 +347,10 @@ impl JobTable {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         self.bursts.add(seq, &row);
-        self.gates.add_resuming(seq, &row);
+        if row.is_due_to_resume() {
+            let flows = self.gates.resuming.entry(HandlerQueue::of(&row.spec)).or_default();
+            flows.insert(row.spec.priority, row.due_job(seq));
+        }
         self.dead.extend((row.state == JobState::Dead).then_some((row.finished_ms, seq)));
         if let Some(key) = row.unique_key() {
             self.unique.insert(key, seq);

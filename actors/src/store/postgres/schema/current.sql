@@ -100,6 +100,8 @@ CREATE TABLE meshwork.jobs (
     -- A JSON object of strings.
     metadata text
 );
+-- Each tenant's jobs in the order of insertion, for searches. A mesh without tenants does not pay for it.
+CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
 
 -- Each job's mutable state, under the same `id` as in `jobs`. The split keeps a change of state from rewriting the
 -- arguments. The free space in each page lets about eight jobs start without a change to any index.
@@ -600,7 +602,7 @@ CREATE INDEX wakes_by_time ON meshwork.limit_wakes ((lane::bigint), wake_ms) WHE
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
-CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, due_ms, seq)
+CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 -- The claimed and running jobs of each limit key, which hold its permits.
 CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};

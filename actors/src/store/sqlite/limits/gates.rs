@@ -8,10 +8,11 @@ use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::jobs::affinity::Claimed;
+use meshwork_protocol::store::jobs::claims::DueJob;
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
-    ResumingFlow, Rules, Starts, WaitingJobs, Wake, first_queued,
+    ResumingFlow, ResumingFlows, Rules, Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::limits::turns::KeyRound;
@@ -76,10 +77,21 @@ pub(crate) const LAST_PARKED: &str = parked!("AND priority = ?3 ORDER BY tenant 
 const UNPARK: &str =
     sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
 const TAKE: &str = sql!("UPDATE job_states SET state = " CLAIMED ", due_by = 1, owner = ?2, token = token + 1 WHERE seq = ?1");
-pub(crate) const RESUMING: &str = sql!("
-    SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler FROM job_states INDEXED BY meshwork_resuming
-    WHERE was_suspended = 1 AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND handler >= ?1
-    ORDER BY handler, priority DESC, due_ms, seq");
+macro_rules! resuming {
+    ($rest:literal) => {
+        concat!(
+            sql!("SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler FROM job_states INDEXED BY meshwork_resuming
+            WHERE was_suspended = 1 AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND "),
+            $rest
+        )
+    };
+}
+pub(crate) const NEXT_RESUMING: &str = resuming!("handler > ?1 ORDER BY handler LIMIT 1");
+pub(crate) const RESUMING_LEVEL: &str =
+    resuming!("handler = ?1 AND priority < ?2 ORDER BY priority DESC LIMIT 1");
+pub(crate) const RESUMING: &str = resuming!(
+    "handler = ?1 AND priority = ?2 AND tenant > ?3 ORDER BY tenant, due_ms, seq LIMIT ?4"
+);
 const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
 const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 
@@ -171,8 +183,7 @@ pub(crate) fn claim_gated(
         forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
     }
     let mut claiming = ClaimTx { tx, request, owner, set };
-    let nth = tx.rotation.borrow().nth_claim();
-    let claimed = gates::claim(&mut claiming, rules, request, nth, tx.now.monotonic_ms)?;
+    let claimed = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
@@ -299,6 +310,48 @@ impl WaitingJobs for ClaimTx<'_> {
     }
 }
 
+impl ResumingFlows for ClaimTx<'_> {
+    fn resuming_lanes(&self, below: i32) -> rusqlite::Result<Vec<(HandlerQueue, i16)>> {
+        let mut next = self.tx.connection.prepare_cached(NEXT_RESUMING)?;
+        let (set, mut lanes, mut after) = (self.tx.set(self.set)?, Vec::new(), 0);
+        while let Some(seq) = next.query_row([after], |row| row.get(6)).optional()? {
+            after = seq;
+            let mut level = self.tx.connection.prepare_cached(RESUMING_LEVEL)?;
+            if set.binary_search_by_key(&seq, |of| of.seq).is_ok()
+                && let Some(highest) = level.query_row((seq, below), |row| row.get(0)).optional()?
+            {
+                lanes.push((self.lane(seq)?, highest));
+            }
+        }
+        Ok(lanes)
+    }
+
+    fn resuming(
+        &self,
+        lane: &HandlerQueue,
+        priority: i16,
+        after: Option<&Tenant>,
+        max: usize,
+    ) -> rusqlite::Result<Vec<ResumingFlow>> {
+        let mut read = self.tx.connection.prepare_cached(RESUMING)?;
+        let of = (self.seq(lane)?, priority, after.map_or("", Tenant::as_str), max as i64);
+        let (mut rows, mut flows) = (read.query(of)?, Vec::<ResumingFlow>::new());
+        while let Some(row) = rows.next()? {
+            let ((_, due_ms, seq), tenant) = (sort_key(row)?, parked_tenant(row));
+            if flows.first().is_some_and(|first| first.job.tenant != tenant) {
+                break;
+            }
+            let (job, lane) = (DueJob { due_ms, seq, tenant }, lane.clone());
+            flows.push(ResumingFlow { job, lane, key: row.get(4)?, is_suspect: row.get(5)? });
+        }
+        Ok(flows)
+    }
+
+    fn replace_resumed(&mut self, tenant: Option<Tenant>) -> Option<Tenant> {
+        std::mem::replace(&mut self.tx.rotation.borrow_mut().resumed, tenant)
+    }
+}
+
 impl GatedJobs for ClaimTx<'_> {
     fn wakes(&self, max: usize) -> rusqlite::Result<Vec<Wake>> {
         let mut next = self.tx.connection.prepare_cached(NEXT_WAKING)?;
@@ -356,31 +409,10 @@ impl GatedJobs for ClaimTx<'_> {
         self.tx.rotation.borrow_mut().key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
-    fn resuming(&self, max: usize) -> rusqlite::Result<Vec<ResumingFlow>> {
-        let mut read = self.tx.connection.prepare_cached(RESUMING)?;
-        let (set, mut flows, mut from) = (self.tx.set(self.set)?, Vec::new(), 0);
-        while let Some(seq) = read.query_row([from], |row| row.get::<_, i64>(6)).optional()? {
-            from = seq + 1;
-            if set.binary_search_by_key(&seq, |of| of.seq).is_err() {
-                continue;
-            }
-            let (lane, end, mut rows) = (self.lane(seq)?, flows.len() + max, read.query([seq])?);
-            while flows.len() < end
-                && let Some(row) = rows.next()?
-                && row.get::<_, i64>(6)? == seq
-            {
-                let (sort_key, tenant) = (sort_key(row)?, parked_tenant(row));
-                let (key, is_suspect) = (row.get(4)?, row.get(5)?);
-                flows.push(ResumingFlow { sort_key, lane: lane.clone(), tenant, key, is_suspect });
-            }
-        }
-        Ok(flows)
-    }
-
-    fn lanes(&self) -> rusqlite::Result<Vec<(HandlerQueue, i16)>> {
+    fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
         let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
         let lanes = due.handlers(self.set, &BTreeSet::new())?;
-        lanes.iter().map(|(of, highest)| Ok((self.lane(of.seq)?, *highest))).collect()
+        lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
     }
 
     fn select(

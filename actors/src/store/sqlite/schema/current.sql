@@ -553,8 +553,11 @@ CREATE TABLE limit_wakes (
 -- The keys that a claim must check.
 CREATE INDEX waking ON limit_wakes (handler, at_ms);
 
+-- Each tenant's jobs in the order of insertion, for searches. A mesh without tenants does not pay for it.
+CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
+
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
-CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, due_ms)
+CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, tenant, due_ms)
     WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 
 -- The parked jobs of each limit key and lane, in the order of claims.

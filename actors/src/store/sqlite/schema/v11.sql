@@ -8,7 +8,7 @@ ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
 ALTER TABLE job_states ADD COLUMN named_by BLOB;
 ALTER TABLE job_states ADD COLUMN named_run INTEGER;
 ALTER TABLE job_states ADD COLUMN was_suspended INTEGER;
-CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, due_ms)
+CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, tenant, due_ms)
     WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 ALTER TABLE handler_defaults ADD COLUMN has_failure_handler INTEGER NOT NULL DEFAULT 0;
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
@@ -20,3 +20,4 @@ DROP INDEX due_of;
 CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1 AND has_key = 1;
 DROP INDEX parked;
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms) WHERE due_by = -7 AND state IN (0, 5);
+CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';

@@ -9,24 +9,26 @@
 //! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when
 //! to unpark some of them.
 
+mod held_flows;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matching::{Names, Rules};
 use super::meter::{GateUsage, Meter};
-use super::resuming::ResumingFlow;
+use super::resuming::ResumingFlows;
 use super::rivals::{Rivals, WaitingJobs};
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::{QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::sort::{CollectOrdered, OrderBy};
+use crate::sort::OrderBy;
 use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
 use crate::store::jobs::queues::HandlerQueue;
-use crate::store::limits::bounds::{RESUMING_SKIPPED_MAX, UNPARK_MAX, WAKE_FALLBACK_MS};
+use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
 use crate::time::micros;
@@ -62,7 +64,7 @@ pub struct Wake {
 /// The operations of a store that [`claim`] needs. Lanes are those that the claiming node runs, in
 /// queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
-pub trait GatedJobs: WaitingJobs {
+pub trait GatedJobs: WaitingJobs + ResumingFlows {
     /// Lists all wakes whose time is [`ON_PERMIT`], and up to `max` due wakes per lane.
     fn wakes(&self, max: usize) -> Result<Vec<Wake>, Self::Error>;
 
@@ -89,11 +91,8 @@ pub trait GatedJobs: WaitingJobs {
     /// See [`KeyRounds::replace`](crate::store::limits::turns::KeyRounds::replace).
     fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound>;
 
-    /// Lists the first `max` resuming flows of each lane.
-    fn resuming(&self, max: usize) -> Result<Vec<ResumingFlow>, Self::Error>;
-
-    /// Lists the lanes that have queued jobs, each with its highest priority.
-    fn lanes(&self) -> Result<Vec<(HandlerQueue, i16)>, Self::Error>;
+    /// Lists the lanes that have queued jobs.
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
 
     /// Selects up to `max` queued jobs as a claim without limits would, but skips the `closed`
     /// lanes.
@@ -117,8 +116,8 @@ pub trait GatedJobs: WaitingJobs {
     fn start(&mut self, seq: u64) -> Result<(), Self::Error>;
 }
 
-/// Claims the jobs that `request` asks for and `rules` admit, as the store's `nth` claim. The
-/// caller must take rate limit tokens for the jobs that are started.
+/// Claims the jobs that `request` asks for and `rules` admit. The caller must take rate limit
+/// tokens for the jobs that are started.
 ///
 /// # Errors
 /// Returns any error from the store.
@@ -126,7 +125,6 @@ pub fn claim<S: GatedJobs>(
     store: &mut S,
     rules: &Rules,
     request: &ClaimDue,
-    nth: u64,
     now_ms: u64,
 ) -> Result<Claimed, S::Error> {
     let mut claim = GatedClaim {
@@ -142,19 +140,15 @@ pub fn claim<S: GatedJobs>(
         bytes: 0,
     };
     let mut backlogs = claim.unpark()?;
-    let has_rates = rules.has_rates();
-    if has_rates && nth % 2 == 1 {
-        claim.resume(rules, &request.except, true)?;
-    }
     if rules.has_scope(LimitScope::Queue) || rules.has_scope(LimitScope::Handler) {
         claim.close_lanes()?;
     }
-    claim.fill()?;
-    while claim.unpark_more(&mut backlogs)? {
-        claim.fill()?;
+    if rules.has_rates() {
+        claim.fill_with_flows(&request.except)?;
     }
-    if has_rates {
-        claim.resume(rules, &request.except, false)?;
+    claim.fill(i32::MIN, claim.max)?;
+    while claim.unpark_more(&mut backlogs)? {
+        claim.fill(i32::MIN, claim.max)?;
     }
     claim.finish(request)
 }
@@ -180,6 +174,8 @@ struct TakenJob {
     job: ClaimedJob,
     /// The indexes of the job's gates in `Meter::readings`.
     gates: Vec<usize>,
+    /// `false` for a held flow.
+    needs_token: bool,
 }
 
 /// A limit key that still has parked jobs after a claim has unparked some of its jobs.
@@ -279,44 +275,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(has_unparked)
     }
 
-    /// Takes the [resuming flows](super::resuming) that are under a rate and have their permits. If
-    /// `is_first`, they overtake the other jobs of their priority.
-    fn resume(
-        &mut self,
-        rules: &Rules,
-        filter: &ClaimFilter,
-        is_first: bool,
-    ) -> Result<(), S::Error> {
-        let mut flows = match self.max - self.taken.len() {
-            0 => Vec::new(),
-            room => self.store.resuming(room + RESUMING_SKIPPED_MAX)?,
-        };
-        flows.retain(|flow| {
-            !flow.is_skipped_by(filter)
-                && rules.gates(flow.names()).any(|(.., limit)| limit.rate.is_some())
-        });
-        if is_first && !flows.is_empty() {
-            let open = self.store.lanes()?.into_iter().filter(|(lane, _)| !filter.skips_lane(lane));
-            let highest = open.map(|(_, highest)| highest).max();
-            flows.retain(|flow| Some(flow.sort_key.0.0) >= highest);
-        }
-        flows.order_by_key(|flow| flow.sort_key);
-        for flow in flows {
-            let (seq, gates) = (flow.sort_key.2, self.meter.read(self.store, flow.names())?);
-            if self.taken.len() < self.max
-                && gates.iter().all(|at| self.meter.readings[*at].free_permits() > 0)
-                && let Some(job) = self.store.read(seq)?
-            {
-                self.take(TakenJob { seq, job, gates }, false)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Adds a job to the claim, which ends if its arguments have become too large.
-    fn take(&mut self, mut it: TakenJob, needs_token: bool) -> Result<(), S::Error> {
+    fn take(&mut self, mut it: TakenJob) -> Result<(), S::Error> {
         self.store.take(it.seq, &mut it.job)?;
-        it.gates.iter().for_each(|at| self.meter.readings[*at].add(needs_token));
+        it.gates.iter().for_each(|at| self.meter.readings[*at].add(it.needs_token));
         self.bytes += it.job.spec.arguments.len();
         self.taken.push(it);
         if self.bytes >= CLAIM_BYTES_MAX {
@@ -331,7 +293,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     /// Excludes the lanes of queues and handlers that are at their limit. This must happen before a
     /// selection advances the tenant rotation.
     fn close_lanes(&mut self) -> Result<(), S::Error> {
-        for (lane, _) in self.store.lanes()? {
+        for lane in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
             let names = Names([None, None, Some(queue), Some(lane.handler.as_str())]);
             let gates = self.meter.read(self.store, names)?;
@@ -343,16 +305,18 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(())
     }
 
-    /// Selects and admits jobs until the claim is full or no job is left.
-    fn fill(&mut self) -> Result<(), S::Error> {
+    /// Selects and admits jobs of at least the priority `lowest`, until the claim has `most` or no
+    /// job is left.
+    fn fill(&mut self, lowest: i32, most: usize) -> Result<(), S::Error> {
         let (mut refused, mut last_lane) = (0, None);
-        while self.taken.len() < self.max {
+        self.except.lowest = Some(lowest);
+        while self.taken.len() < most.min(self.max) {
             if let Some(lane) = last_lane.take_if(|_| refused >= PARK_MAX) {
                 self.wakes.insert((lane, "".into()), self.now_ms);
                 break;
             }
             // Looking further ahead after many refusals keeps the number of selections small.
-            let wanted = (self.max - self.taken.len()).max(refused / 4);
+            let wanted = (most - self.taken.len()).max(refused / 4);
             let seqs = self.store.select(&self.except, &self.closed, wanted)?;
             let refused_before = refused;
             for seq in seqs {
@@ -361,8 +325,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
                     self.refuse(seq, &job.spec, gate)?;
                     (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
-                } else if self.taken.len() < self.max {
-                    self.take(TakenJob { seq, job, gates }, true)?;
+                } else if self.taken.len() < most {
+                    self.take(TakenJob { seq, job, gates, needs_token: true })?;
                     if self.bytes >= CLAIM_BYTES_MAX {
                         break;
                     }
@@ -380,7 +344,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
             gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
         };
-        let last = self.taken.iter().rfind(closes_lane).or(self.taken.last());
+        let selected = || self.taken.iter().filter(|it| it.needs_token);
+        let last = selected().rfind(closes_lane).or(selected().next_back());
         if let Some(last) = last.filter(|_| refused > 0 || self.bytes >= CLAIM_BYTES_MAX) {
             self.store.resume_after(&last.job.spec);
         }
@@ -456,8 +421,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
         }
-        let used: BTreeSet<usize> =
-            taken.iter().flat_map(|it| &it.gates).copied().collect_ordered();
+        let mut used = BTreeSet::<usize>::new();
+        for TakenJob { gates, needs_token, .. } in &taken {
+            used.extend(
+                gates.iter().filter(|at| *needs_token || meter.readings[**at].free_permits() == 0),
+            );
+        }
         let mut scarce = rivals.contested;
         for at in used {
             let reading = &meter.readings[at];

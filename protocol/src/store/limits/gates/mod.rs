@@ -17,5 +17,5 @@ pub use self::claim::{GatedJobs, ON_PERMIT, Wake, claim};
 pub use self::insert::{InsertAdmission, admit_insert};
 pub use self::matching::{Gate, Names, Rules};
 pub use self::meter::{GateRows, Starts, closed_gate};
-pub use self::resuming::ResumingFlow;
+pub use self::resuming::{ResumingFlow, ResumingFlows};
 pub use self::rivals::{JobSortKey, WaitingJobs, first_queued};

@@ -13,11 +13,11 @@ use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobSpec, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimDue, InMemory};
+use crate::store::jobs::claims::{ClaimDue, DueJob, DueSet, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow, Rules,
-    Starts, WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow,
+    ResumingFlows, Rules, Starts, WaitingJobs, Wake, first_queued,
 };
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
@@ -38,9 +38,9 @@ impl JobTable {
         handlers: &HandlerSet,
     ) -> Claimed {
         self.gates.forget_full_buckets(now);
-        let (rules, nth) = (self.gates.rules.clone(), self.rotation.nth_claim());
+        let rules = self.gates.rules.clone();
         let mut claiming = TableClaim { table: self, now, request, handlers };
-        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, nth, now.monotonic_ms);
+        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
         let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
         self.debit(now, started.map(|job| job.spec.id), None);
         claimed
@@ -167,6 +167,39 @@ impl WaitingJobs for TableClaim<'_> {
     }
 }
 
+impl ResumingFlows for TableClaim<'_> {
+    fn resuming_lanes(&self, below: i32) -> Result<Vec<(HandlerQueue, i16)>, Infallible> {
+        let highest =
+            |due: &DueSet| i16::try_from(below).map_or_else(|_| due.highest(), |it| due.level(it));
+        let lanes = self.table.gates.resuming.iter();
+        let lanes = lanes.filter(|(lane, _)| self.table.may_claim(self.handlers, lane));
+        Ok(lanes.filter_map(|(lane, due)| Some((lane.clone(), highest(due)?))).collect())
+    }
+
+    fn resuming(
+        &self,
+        lane: &HandlerQueue,
+        priority: i16,
+        after: Option<&Tenant>,
+        max: usize,
+    ) -> Result<Vec<ResumingFlow>, Infallible> {
+        let jobs = self.table.gates.resuming.get(lane).and_then(|due| {
+            let tenant = due.heads(priority, after).next()?.tenant;
+            Some(due.jobs(priority, &tenant, max, &BTreeSet::new()))
+        });
+        let flow = |job: DueJob| {
+            let row = &self.table.rows[&job.seq];
+            let (key, is_suspect) = (row.spec.terms.limit.clone(), row.is_suspect);
+            ResumingFlow { job, lane: lane.clone(), key, is_suspect }
+        };
+        Ok(jobs.into_iter().flatten().map(flow).collect())
+    }
+
+    fn replace_resumed(&mut self, tenant: Option<Tenant>) -> Option<Tenant> {
+        std::mem::replace(&mut self.table.rotation.resumed, tenant)
+    }
+}
+
 impl GatedJobs for TableClaim<'_> {
     fn wakes(&self, max: usize) -> Result<Vec<Wake>, Infallible> {
         let (lanes, wakes) = (self.table.waking_lanes(self.handlers), &self.table.gates.wakes);
@@ -215,28 +248,8 @@ impl GatedJobs for TableClaim<'_> {
         self.table.rotation.key_rounds.replace(&wake.lane, &wake.key, round)
     }
 
-    fn resuming(&self, max: usize) -> Result<Vec<ResumingFlow>, Infallible> {
-        let mut flows = Vec::new();
-        for (lane, sort_keys) in &self.table.gates.resuming {
-            let max = if self.table.may_claim(self.handlers, lane) { max } else { 0 };
-            flows.extend(sort_keys.iter().take(max).map(|&sort_key| {
-                let row = &self.table.rows[&sort_key.2];
-                let (tenant, key) = (row.spec.tenant.clone(), row.spec.terms.limit.clone());
-                ResumingFlow {
-                    sort_key,
-                    lane: lane.clone(),
-                    tenant,
-                    key,
-                    is_suspect: row.is_suspect,
-                }
-            }));
-        }
-        Ok(flows)
-    }
-
-    fn lanes(&self) -> Result<Vec<(HandlerQueue, i16)>, Infallible> {
-        let levels = self.table.levels(self.handlers).into_iter();
-        Ok(levels.map(|(lane, highest)| (lane.clone(), highest)).collect())
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
+        Ok(self.table.levels(self.handlers).into_iter().map(|(lane, _)| lane.clone()).collect())
     }
 
     fn select(

@@ -147,6 +147,11 @@ impl TableRow {
         self.was_suspended && self.error.is_none()
     }
 
+    /// Returns `true` if the job is a queued or parked flow that [resumes](Self::resumes).
+    pub(crate) fn is_due_to_resume(&self) -> bool {
+        self.resumes() && (self.is_parked || self.state == JobState::Queued)
+    }
+
     /// Returns when the handler of the latest attempt began.
     pub(crate) fn began_ms(&self, run: Option<&AttemptDetails>) -> Option<u64> {
         Some(self.started_ms? + run.map_or(0, |it| u64::from(it.ahead_ms)))

@@ -4,17 +4,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use indexmap::IndexMap;
-
 use super::jobs::TableRow;
-use super::sets::{remove_from, remove_from_hashed};
+use super::sets::remove_from;
 use super::wakes::WakeIndex;
 use crate::id::Tenant;
-use crate::job::{JobSpec, JobState};
+use crate::job::JobSpec;
 use crate::store::clock::StoreTime;
+use crate::store::jobs::claims::DueSet;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
-use crate::store::limits::gates::{Bucket, Gate, JobSortKey, Rules};
+use crate::store::limits::gates::{Bucket, Gate, Rules};
 
 /// A lane and a limit key.
 pub(crate) type LaneKey = (HandlerQueue, Arc<str>);
@@ -32,7 +31,7 @@ pub(crate) struct LimitState {
     pub(crate) parked: BTreeMap<LaneKey, BTreeSet<ParkedJob>>,
     pub(crate) wakes: WakeIndex,
     /// The queued and parked flows that resume from a suspension.
-    pub(crate) resuming: IndexMap<HandlerQueue, BTreeSet<JobSortKey>>,
+    pub(crate) resuming: BTreeMap<HandlerQueue, DueSet>,
 }
 
 impl LimitState {
@@ -59,18 +58,6 @@ impl LimitState {
         }
     }
 
-    pub(crate) fn add_resuming(&mut self, seq: u64, row: &TableRow) {
-        if let Some((lane, sort_key)) = resuming(seq, row) {
-            self.resuming.entry(lane).or_default().insert(sort_key);
-        }
-    }
-
-    pub(crate) fn remove_resuming(&mut self, seq: u64, row: &TableRow) {
-        if let Some((lane, sort_key)) = resuming(seq, row) {
-            remove_from_hashed(&mut self.resuming, &lane, &sort_key);
-        }
-    }
-
     pub(crate) fn set_bucket(&mut self, gate: Gate, bucket: Bucket) {
         if let Some(old) = self.buckets.insert(gate.clone(), bucket) {
             self.filling.remove(&(old.full_at_us, gate.clone()));
@@ -85,11 +72,6 @@ impl LimitState {
             self.buckets.remove(&gate);
         }
     }
-}
-
-fn resuming(seq: u64, row: &TableRow) -> Option<(HandlerQueue, JobSortKey)> {
-    (row.resumes() && (row.is_parked || row.state == JobState::Queued))
-        .then(|| (HandlerQueue::of(&row.spec), (Reverse(row.spec.priority), row.due.ms, seq)))
 }
 
 fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, ParkedJob)> {

@@ -362,21 +362,23 @@ pub(super) async fn flow_that_resumes_under_a_rate_still_needs_a_permit(t: Subje
     }
 }
 
-pub(super) async fn flows_that_resume_under_a_rate_share_claims_with_jobs_of_their_priority(
-    t: Subject,
-) {
+pub(super) async fn held_flows_share_claims_by_priority_and_take_turns_by_tenant(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    set_limit(&t, LimitTarget::tenant("acme"), Some(Limit::new().rate(9, 3_600 * SECOND))).await;
-    store(&t, (1..=9).map(|n| of_tenant(n, "acme"))).await;
-    suspend(&t, &run(&t, &a, 9).await).await;
-    t.clock.advance(SECOND);
-    store(&t, (11..=19).map(spec)).await;
-    store(&t, [21, 22].map(|n| JobSpec { priority: 1, ..spec(n) })).await;
-    let mut order = Vec::new();
-    for _ in 0..6 {
-        order.extend(numbers(&run(&t, &a, 1).await));
+    for (tenant, flows) in [("acme", 1..=40), ("zeta", 41..=42), ("stuck", 43..=43)] {
+        let rate = Limit::new().rate(flows.clone().count() as u32, 3_600 * SECOND);
+        set_limit(&t, LimitTarget::tenant(tenant), Some(rate)).await;
+        store(&t, flows.map(|n| of_tenant(n, tenant))).await;
+        suspend(&t, &run(&t, &a, 40).await).await;
     }
-    assert_eq!(order, [21, 22, 11, 1, 12, 2]);
+    cancel(&t, [43]).await;
+    t.clock.advance(SECOND);
+    store(&t, (51..=59).map(spec)).await;
+    // The job that waits for a token does not keep the lower priority waiting.
+    store(&t, [spec(61), of_tenant(62, "stuck")].map(|job| JobSpec { priority: 1, ..job })).await;
+    assert_eq!(numbers(&run(&t, &a, 1).await), [61]);
+    let claimed = run(&t, &a, 4).await;
+    assert_eq!(numbers(&claimed), [1, 41, 51, 52]);
+    assert!(claimed.iter().all(|job| job.permit != Permit::Scarce), "no flow waits for a permit");
 }
 
 pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) {

@@ -410,7 +410,7 @@ cases! {
         rate_limit_counts_the_start_and_retries_of_a_flow_but_not_its_wakes,
         flow_resumes_past_the_backlog_of_an_empty_token_bucket,
         flow_that_resumes_under_a_rate_still_needs_a_permit,
-        flows_that_resume_under_a_rate_share_claims_with_jobs_of_their_priority,
+        held_flows_share_claims_by_priority_and_take_turns_by_tenant,
         refunded_rate_limit_token_goes_to_a_waiting_job,
         tenant_at_its_limit_does_not_block_other_tenants_that_use_the_same_limit_key,
         free_permit_goes_to_the_next_job_in_line_even_if_only_another_node_can_run_it,

@@ -6,7 +6,7 @@ ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
     ADD COLUMN was_suspended boolean;
-CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, due_ms, seq)
+CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
@@ -19,3 +19,4 @@ DROP INDEX meshwork.due_of, meshwork.parked;
 CREATE INDEX due_of ON meshwork.job_states (handler, affinity, priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED} AND has_key;
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
+CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';

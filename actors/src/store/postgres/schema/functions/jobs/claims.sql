@@ -151,7 +151,8 @@ $$;
 -- The progress of a claim.
 CREATE TYPE meshwork.claim AS (
     search meshwork.search,
-    -- Maps a priority to [last tenant served, began_ms], for each round that a claim cut short.
+    -- Maps a priority to [last tenant served, began_ms], for each round that a claim cut short, and 'resumed' to the
+    -- tenant whose held flows were visited last.
     cursors jsonb,
     jobs bytea[],
     -- The entries of `fresh` and `reserved`.
@@ -327,21 +328,20 @@ BEGIN
     claim.search := search;
 END $$;
 
--- Claims resuming flows under a rate that have at least the priority `level`, until the claim has `most` jobs.
-CREATE OR REPLACE FUNCTION meshwork.claim_resuming(
-    me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim
+-- Claims jobs of at least the priority `lowest` until the claim has `most`. `highest` is null if the caller has not looked it up.
+CREATE OR REPLACE FUNCTION meshwork.claim_down_to(
+    me meshwork.caller, request jsonb, first_stamp bigint, highest meshwork.due_level, lowest integer, most integer,
+    INOUT claim meshwork.claim
 ) LANGUAGE plpgsql AS $$
-DECLARE
-    count CONSTANT integer := cardinality(claim.jobs);
-    choice record := meshwork.choose_resuming(me, request, claim.search, level, most - count, claim.gating);
-    fitting record;
 BEGIN
-    claim.gating := choice.gating;
-    IF choice.chosen <> '{}' THEN
-        fitting := meshwork.within_bytes(choice.chosen, claim.bytes);
-        claim.bytes := fitting.bytes;
-        claim.jobs := claim.jobs || meshwork.claim_locked(me, first_stamp + count, fitting.chosen, (request -> 'start')::integer - count, request);
+    IF highest.nths IS NULL THEN
+        highest := meshwork.next_level(claim.search, 32768, true);
     END IF;
+    WHILE highest.level >= lowest AND cardinality(claim.jobs) < most AND NOT claim.has_enough LOOP
+        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, request ? 'window_ms', most, claim);
+        EXIT WHEN cardinality(claim.jobs) = most OR claim.has_enough;
+        highest := meshwork.next_level(claim.search, highest.level, true);
+    END LOOP;
 END $$;
 
 -- Claims the oldest job of the lowest priority, whatever its affinity.
@@ -376,7 +376,6 @@ DECLARE
     claim meshwork.claim;
     highest meshwork.due_level;
     gating meshwork.gating;
-    may_resume boolean;
     step record;
     promoted bigint := 0;
     earliest_ms bigint;
@@ -398,7 +397,7 @@ BEGIN
     END IF;
     IF NOT is_locked AND (
         highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}'
-        OR me.limit_scopes & {RATE_LIMITS} > 0 AND meshwork.has_resuming_flows(search.lanes)
+        OR me.limit_scopes & {RATE_LIMITS} > 0 AND meshwork.resuming_level(search.lanes, 32768) IS NOT NULL
     ) THEN
         is_locked := meshwork.lock_lease(name, false);
         me := meshwork.identify(epoch, name, generation);
@@ -433,17 +432,11 @@ BEGIN
     IF is_locked AND highest.level IS NOT NULL AND most > 0 AND claims % 8 = 0 THEN
         claim := meshwork.claim_last_in_order(me, request, first_stamp, claim);
     END IF;
-    may_resume := is_locked AND most > 0 AND me.limit_scopes & {RATE_LIMITS} > 0 AND meshwork.has_resuming_flows(search.lanes);
-    IF may_resume AND claims % 2 = 1 THEN
-        claim := meshwork.claim_resuming(me, request, first_stamp, coalesce(highest.level, -32768), most, claim);
+    IF is_locked AND me.limit_scopes & {RATE_LIMITS} > 0 THEN
+        claim := meshwork.claim_with_flows(me, request, first_stamp, most, claim);
     END IF;
-    WHILE is_locked AND highest.level IS NOT NULL AND cardinality(claim.jobs) < most AND claim.bytes < {CLAIM_BYTES_MAX} LOOP
-        claim := meshwork.claim_level(me, request, first_stamp, highest.nths, highest.level::smallint, request ? 'window_ms', most, claim);
-        EXIT WHEN cardinality(claim.jobs) = most OR claim.has_enough;
-        highest := meshwork.next_level(claim.search, highest.level, true);
-    END LOOP;
-    IF may_resume AND cardinality(claim.jobs) < most AND claim.bytes < {CLAIM_BYTES_MAX} THEN
-        claim := meshwork.claim_resuming(me, request, first_stamp, -32768, most, claim);
+    IF is_locked AND highest.level IS NOT NULL THEN
+        claim := meshwork.claim_down_to(me, request, first_stamp, highest, -32768, most, claim);
     END IF;
     jobs := claim.jobs;
     others := claim.others;

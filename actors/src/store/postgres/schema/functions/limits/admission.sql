@@ -302,8 +302,8 @@ BEGIN
     IF gating.served || gating.drawn || gating.grown <> '{}' THEN
         PERFORM meshwork.note_backlogs(me, gating);
     END IF;
-    IF gating.locked <> '{}' THEN
-        gates := ARRAY(SELECT jsonb_object_keys(gating.locked));
+    IF gating.locked <> '{}' OR gating.resumed <> '{}' THEN
+        gates := ARRAY(SELECT jsonb_object_keys(gating.locked) UNION SELECT unnest(gating.resumed));
         scarce := CASE WHEN gating.rooms @? '$.* ? (@ == 0)' THEN meshwork.scarce_gates(gating) END;
     END IF;
     IF gating.wakes <> '{}' THEN

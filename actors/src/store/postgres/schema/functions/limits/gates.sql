@@ -123,7 +123,9 @@ CREATE TYPE meshwork.gating AS (
     lanes integer[],
     -- The labels of the gates at which it has left a place, and the rivals as '> PRIORITY SEQ HANDLER QUEUE'.
     contested text[],
-    rivals text[]
+    rivals text[],
+    -- The labels of the gates that held flows have passed.
+    resumed text[]
 );
 
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
@@ -131,7 +133,7 @@ LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
         pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'turns', '{}'), coalesce(memory -> 'key_rounds', '{}'),
         (memory -> 'is_tight' = 'true') IS TRUE,
-        '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}'
+        '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}'
     )::meshwork.gating
 $$;
 

@@ -1,86 +1,170 @@
 -- Lets flows that resume from a suspension pass rate limits. `gates::resuming` in `meshwork-protocol` is the
 -- specification.
 
--- Lists the first `most` resuming flows of each of `lanes` that are due. The planner inlines this.
-CREATE OR REPLACE FUNCTION meshwork.resuming_flows(lanes integer[], level integer, most integer)
-RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT s.* FROM unnest(lanes) lane CROSS JOIN LATERAL (
-        SELECT * FROM meshwork.job_states s WHERE s.handler::bigint = lane AND {IS_DUE_TO_RESUME} AND s.priority >= level
-        ORDER BY s.priority DESC, s.due_ms, s.seq LIMIT most
-    ) s
+-- Lists the resuming flows of a lane that are due. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.resuming_flows(lane integer) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
+    SELECT * FROM meshwork.job_states s WHERE s.handler::bigint = lane AND {IS_DUE_TO_RESUME}
 $$;
 
-CREATE OR REPLACE FUNCTION meshwork.has_resuming_flows(lanes integer[]) RETURNS boolean LANGUAGE plpgsql {INDEX_ORDER} AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM meshwork.resuming_flows(lanes, -32768, 1));
-END $$;
-
--- Maps the labels of those `gates` that limit concurrency to their free permits. A gate whose lock is busy has none.
-CREATE OR REPLACE FUNCTION meshwork.free_permits(me meshwork.caller, gates meshwork.gate[]) RETURNS jsonb LANGUAGE plpgsql AS $$
-DECLARE
-    class CONSTANT integer := meshwork.lock_class('meshwork.limits');
-    busy CONSTANT text[] := ARRAY(
-        SELECT g.label FROM unnest(gates) g WHERE g.concurrency IS NOT NULL AND NOT pg_try_advisory_xact_lock(class, meshwork.lock_of(g))
-    );
-    held jsonb := CASE WHEN me.limit_scopes & {KEYLESS_LIMITS} > 0 THEN meshwork.count_held(me.limit_scopes, 'empty') END;
+-- Finds the highest priority less than `below` that has resuming flows.
+CREATE OR REPLACE FUNCTION meshwork.resuming_level(lanes integer[], below integer) RETURNS integer LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN (
-        SELECT coalesce(jsonb_object_agg(g.label, CASE WHEN g.label = ANY (busy) THEN 0 ELSE m.room END), '{}') FROM unnest(gates) g,
-            meshwork.measure(ROW(g.label, g.scope, g.name, g.concurrency, NULL, NULL)::meshwork.gate, held, 'empty', me.steady_ms) m
-        WHERE g.concurrency IS NOT NULL
+        SELECT max((SELECT s.priority FROM meshwork.resuming_flows(lane) s WHERE s.priority < below ORDER BY s.priority DESC LIMIT 1))
+        FROM unnest(lanes) lane
     );
 END $$;
 
--- Chooses and locks up to `room` resuming flows of at least the priority `level` that are under a rate, and whose gates
--- have free permits.
-CREATE OR REPLACE FUNCTION meshwork.choose_resuming(
-    me meshwork.caller, request jsonb, search meshwork.search, level integer, room integer,
+-- Finds the next tenant after `after` that has resuming flows of a priority.
+CREATE OR REPLACE FUNCTION meshwork.resuming_tenant(lanes integer[], level integer, after text) RETURNS text
+LANGUAGE plpgsql {INDEX_ORDER} AS $$
+BEGIN
+    RETURN (
+        SELECT min((SELECT s.tenant FROM meshwork.resuming_flows(lane) s WHERE s.priority = level AND s.tenant > after ORDER BY s.tenant LIMIT 1))
+        FROM unnest(lanes) lane
+    );
+END $$;
+
+-- Returns the free permits of a gate, or null if it has no concurrency limit.
+CREATE OR REPLACE FUNCTION meshwork.free_permits(g meshwork.gate, held jsonb) RETURNS bigint LANGUAGE sql STABLE AS $$
+    SELECT m.room FROM meshwork.measure(ROW(g.label, g.scope, g.name, g.concurrency, NULL, NULL)::meshwork.gate, held, 'empty', 0) m
+    WHERE g.concurrency IS NOT NULL
+$$;
+
+-- Locks the gates of a held flow that limit concurrency, and takes a permit of each if all have one. `used` has the labels of
+-- the flows that are chosen but not claimed yet. It waits for no lock, because the claim may hold others.
+CREATE OR REPLACE FUNCTION meshwork.take_permits(
+    me meshwork.caller, gates meshwork.gate[], used text[], INOUT gating meshwork.gating, OUT has_permits boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    g meshwork.gate;
+    permits jsonb := '{}';
+BEGIN
+    has_permits := false;
+    FOREACH g IN ARRAY gates LOOP
+        CONTINUE WHEN g.concurrency IS NULL;
+        IF NOT pg_try_advisory_xact_lock(meshwork.lock_class('meshwork.limits'), meshwork.lock_of(g)) THEN
+            gating.retry_ms := least(gating.retry_ms, me.steady_ms + 5);
+            RETURN;
+        END IF;
+        gating.highest_lock := greatest(gating.highest_lock, meshwork.lock_of(g));
+        permits := permits || jsonb_build_object(g.label, (
+            SELECT meshwork.free_permits(g, CASE WHEN g.scope > 0 THEN meshwork.count_held(me.limit_scopes, 'empty') END)
+        ) - cardinality(array_positions(used, g.label)) - 1);
+        IF (permits -> g.label)::integer < 0 THEN
+            RETURN;
+        END IF;
+    END LOOP;
+    has_permits := true;
+    -- A gate without a permit left is scarce.
+    SELECT gating.rooms || coalesce(jsonb_object_agg(p.key, least(gating.rooms -> p.key, p.value)), '{}'),
+        gating.locked || coalesce(jsonb_object_agg(p.key, true) FILTER (WHERE p.value = '0'), '{}')
+    INTO gating.rooms, gating.locked FROM jsonb_each(permits) p WHERE p.value = '0' OR gating.rooms ? p.key;
+END $$;
+
+-- Chooses and locks up to `quota` held flows of one priority and tenant.
+CREATE OR REPLACE FUNCTION meshwork.choose_held(
+    me meshwork.caller, request jsonb, search meshwork.search, level integer, of_tenant text, quota integer,
     INOUT gating meshwork.gating, OUT chosen meshwork.candidate[]
 ) LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
-    skipped CONSTANT jsonb := coalesce(request -> 'skipped', '[]');
-    ids uuid[];
-    gates meshwork.gate[];
-    permits jsonb;
     flow record;
-    label text;
+    gates meshwork.gate[];
+    is_held boolean;
+    place tid;
+    taken record;
+    used text[] := '{}';
 BEGIN
-    WITH rated AS MATERIALIZED (
-        SELECT s.id, s.priority, s.due_ms, s.seq, g.gates FROM meshwork.resuming_flows(search.lanes, level, room + {RESUMING_SKIPPED_MAX}) s
-        CROSS JOIN LATERAL (
-            SELECT array_agg(g) AS gates
-            FROM meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v, meshwork.gate_of(v.scope, v.name) g
-            HAVING bool_or(g.interval_us IS NOT NULL)
-        ) g
-        WHERE meshwork.may_take(s, me) AND NOT (s.suspect AND request ? 'skips_suspects')
-            AND NOT skipped ?| ARRAY[s.tenant, search.handlers[array_position(search.lanes, s.handler)] || ' ' || s.tenant]
-    )
-    SELECT ARRAY(SELECT r.id FROM rated r ORDER BY r.priority DESC, r.due_ms, r.seq), ARRAY(SELECT DISTINCT g FROM rated r, unnest(r.gates) g)
-    INTO ids, gates;
     chosen := '{}';
-    IF ids = '{}' THEN
-        RETURN;
+    IF me.limit_scopes & {KEYLESS_LIMITS} > 0 AND gating.held IS NULL THEN
+        gating.held := meshwork.count_held(me.limit_scopes, gating.pending);
     END IF;
-    gating := meshwork.lock_gates(me, gating, gates);
-    permits := meshwork.free_permits(me, gates);
     FOR flow IN
-        SELECT s.*, ARRAY(
-            SELECT v.scope || ' ' || v.name FROM meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
-            WHERE permits ? (v.scope || ' ' || v.name)
-        ) AS labels FROM unnest(ids) WITH ORDINALITY u(id, nth) CROSS JOIN LATERAL (
-            SELECT s.id, s.ctid AS place, s.due_ms, s.seq, s.due_by, s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
-            WHERE s.id = u.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED
-        ) s ORDER BY u.nth
+        SELECT s.id, s.due_ms, s.seq, s.due_by, s.limit_key, s.queue, s.handler
+        FROM unnest(search.lanes, search.handlers) l(lane, name) CROSS JOIN LATERAL (
+            SELECT * FROM meshwork.resuming_flows(l.lane) s WHERE s.priority = level AND s.tenant = of_tenant
+            ORDER BY s.due_ms, s.seq LIMIT quota + {RESUMING_SKIPPED_MAX}
+        ) s
+        WHERE meshwork.may_take(s, me) AND NOT (s.suspect AND request ? 'skips_suspects')
+            AND (request -> 'skipped' ?| ARRAY[of_tenant, l.name || ' ' || of_tenant]) IS NOT TRUE
+        ORDER BY s.due_ms, s.seq
     LOOP
-        CONTINUE WHEN flow.labels <> '{}' AND EXISTS (SELECT FROM unnest(flow.labels) l WHERE permits -> l = '0');
-        FOREACH label IN ARRAY flow.labels LOOP
-            permits := jsonb_set(permits, ARRAY[label], to_jsonb((permits -> label)::integer - 1));
-            gating.rooms := jsonb_set(gating.rooms, ARRAY[label], least(gating.rooms -> label, permits -> label));
-        END LOOP;
-        chosen := chosen || ROW(flow.id, flow.place, flow.due_ms, flow.seq, false, flow.tenant, false)::meshwork.candidate;
+        -- The room of a gate that this claim has locked accounts for the jobs that it has taken since.
+        SELECT array_agg(g), bool_and(m.is_full IS NOT TRUE) AND bool_or(g.interval_us IS NOT NULL AND (m.room = 0 OR gating.rooms -> g.label = '0'))
+        INTO gates, is_held
+        FROM meshwork.names_of(me.limit_scopes, flow.limit_key, of_tenant, flow.queue, flow.handler) v, meshwork.gate_of(v.scope, v.name) g,
+            meshwork.measure(g, gating.held, gating.pending, me.steady_ms) m;
+        CONTINUE WHEN is_held IS NOT TRUE;
+        SELECT s.ctid INTO place FROM meshwork.job_states s WHERE s.id = flow.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED;
+        CONTINUE WHEN NOT FOUND;
+        taken := meshwork.take_permits(me, gates, used, gating);
+        gating := taken.gating;
+        CONTINUE WHEN NOT taken.has_permits;
+        used := used || ARRAY(SELECT g.label FROM unnest(gates) g);
+        chosen := chosen || ROW(flow.id, place, flow.due_ms, flow.seq, false, of_tenant, false)::meshwork.candidate;
         IF flow.due_by = {PARKED} THEN
             gating.drawn := gating.drawn || ROW(flow.limit_key, flow.handler)::meshwork.backlog;
         END IF;
-        EXIT WHEN cardinality(chosen) = room;
+        EXIT WHEN cardinality(chosen) = quota;
+    END LOOP;
+    gating.resumed := gating.resumed || used;
+END $$;
+
+-- Claims held flows of one priority until the claim has `most` jobs. It visits the tenants in turn. Each gets one flow in the
+-- first round, and twice as many in each further one. A visit that takes nothing uses up one of `visits_left`.
+CREATE OR REPLACE FUNCTION meshwork.claim_held(
+    me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim, INOUT visits_left integer
+) LANGUAGE plpgsql AS $$
+DECLARE
+    last text := claim.cursors ->> 'resumed';
+    goes_on boolean := last IS NOT NULL;
+    quota integer := 1;
+    count integer := cardinality(claim.jobs);
+    choice record;
+    fitting record;
+BEGIN
+    WHILE count < most AND visits_left > 0 AND claim.bytes < {CLAIM_BYTES_MAX} LOOP
+        last := meshwork.resuming_tenant((claim.search).lanes, level, coalesce(last, ''));
+        IF last IS NULL THEN
+            EXIT WHEN NOT goes_on;
+            goes_on := false;
+            quota := least(2 * quota, most);
+            CONTINUE;
+        END IF;
+        choice := meshwork.choose_held(me, request, claim.search, level, last, least(quota, most - count), claim.gating);
+        claim.gating := choice.gating;
+        IF choice.chosen = '{}' THEN
+            visits_left := visits_left - 1;
+            CONTINUE;
+        END IF;
+        fitting := meshwork.within_bytes(choice.chosen, claim.bytes);
+        claim.bytes := fitting.bytes;
+        claim.has_enough := claim.has_enough OR claim.bytes >= {CLAIM_BYTES_MAX};
+        claim.jobs := claim.jobs || meshwork.claim_locked(me, first_stamp + count, fitting.chosen, (request -> 'start')::integer - count, request);
+        count := cardinality(claim.jobs);
+        goes_on := true;
+    END LOOP;
+    claim.cursors := jsonb_strip_nulls(claim.cursors || jsonb_build_object('resumed', last));
+END $$;
+
+-- Claims jobs and held flows, down to the lowest priority that has resuming flows.
+CREATE OR REPLACE FUNCTION meshwork.claim_with_flows(me meshwork.caller, request jsonb, first_stamp bigint, most integer, INOUT claim meshwork.claim)
+LANGUAGE plpgsql AS $$
+DECLARE
+    level integer := 32768;
+    visits_left integer := {RESUMING_VISITS_MAX};
+    part integer;
+    step record;
+BEGIN
+    WHILE cardinality(claim.jobs) < most AND visits_left > 0 LOOP
+        level := meshwork.resuming_level((claim.search).lanes, level);
+        EXIT WHEN level IS NULL;
+        claim := meshwork.claim_down_to(me, request, first_stamp, NULL, level + 1, most, claim);
+        FOREACH part IN ARRAY ARRAY[(cardinality(claim.jobs) + most) / 2, most] LOOP
+            claim := meshwork.claim_down_to(me, request, first_stamp, NULL, level, part, claim);
+            step := meshwork.claim_held(me, request, first_stamp, level, most, claim, visits_left);
+            claim := step.claim;
+            visits_left := step.visits_left;
+        END LOOP;
     END LOOP;
 END $$;
