@@ -109,6 +109,7 @@ fn run(command: Command) -> ExitCode {
         Command::Singletons(args) => cli::jobs::singletons::run_singletons(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
+        Command::Erase(args) => cli::jobs::erase::run(&args),
         Command::Retention(args) => cli::jobs::retention::run(&args),
         Command::Limits(args) => cli::jobs::limits::run(&args),
         Command::Queues(args) => cli::jobs::queues::run_queues(&args),

@@ -1,4 +1,4 @@
-//! Finding and inspecting stored jobs, and managing queues.
+//! Finding and inspecting stored jobs, and managing queues and tenants.
 //!
 //! | To | Call | It returns |
 //! |---|---|---|
@@ -27,13 +27,17 @@
 mod jobs;
 mod nodes;
 mod search;
+mod tenants;
 
 pub use meshwork_actors::admin::QueueError;
 pub use meshwork_protocol::job::JobState;
+pub use meshwork_protocol::job::obstacle::Obstacle;
+pub use meshwork_protocol::store::erasure::{EraseError, Erased};
 pub use meshwork_protocol::store::inspect::search::{
     BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
 };
 pub use meshwork_protocol::store::inspect::status::{JobStatus, UnknownStatus};
+pub use meshwork_protocol::store::inspect::waits::WaitReason;
 pub use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 pub use meshwork_protocol::store::nodes::recovery::Charges;
 pub use meshwork_protocol::store::{

@@ -100,6 +100,7 @@ pub(crate) enum Command {
     Singletons(crate::cli::jobs::singletons::SingletonsArgs),
     Prune(PruneArgs),
     Retention(crate::cli::jobs::retention::RetentionArgs),
+    Erase(crate::cli::jobs::erase::EraseArgs),
     Queues(QueuesArgs),
     Pause(PauseArgs),
     Resume(ResumeArgs),

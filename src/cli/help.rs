@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Run nodes", &["node", "nodes", "status", "reload", "drain", "passes"]),
     (
         "Manage jobs and flows",
-        &["enqueue", "jobs", "dead", "retry", "cancel", "signal", "prune", "retention"],
+        &["enqueue", "jobs", "dead", "retry", "cancel", "signal", "prune", "retention", "erase"],
     ),
     ("Control when jobs run", &["queues", "pause", "resume", "limits", "schedules"]),
     ("Manage actors", &["actors", "actor", "singletons"]),

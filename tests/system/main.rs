@@ -15,4 +15,5 @@ mod postgres;
 mod promtool;
 mod recipes;
 mod systemd;
+mod tenants;
 mod traces;

@@ -7,6 +7,7 @@
 mod actors;
 mod changes;
 mod controls;
+mod erasure;
 mod flows;
 mod prune;
 mod reads;

@@ -187,7 +187,7 @@ impl Admin<'_> {
     }
 
     /// Reads each job's wait reasons: first those in the store, then those that nodes report.
-    async fn waits(
+    pub(super) async fn waits(
         self,
         jobs: &[(&JobSummary, Option<&QueueName>)],
     ) -> StoreResult<HashMap<JobId, Vec<WaitReason>>> {

@@ -13,6 +13,7 @@ use crate::id::{HandlerName, QueueName, Tenant};
 /// Why a node does not start a job, even if a slot is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Obstacle {
     /// The node is shutting down.
     Draining,

@@ -116,6 +116,8 @@ classify! { FoundJob:
     ),
     error => error(),
     waiting => error(),
+    waits_for => nested(),
+    progress => nested(),
     arguments_preview => preview(handler.as_str()),
     options => options(handler.as_str()),
 }

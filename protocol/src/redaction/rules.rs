@@ -79,6 +79,7 @@ impl Redaction {
             accepted_before_ms: _,
             during: _,
             halted: _,
+            top_level: _,
             version: _,
             waits_for: _,
             unique: _,

@@ -17,6 +17,7 @@ pub mod actors;
 pub mod batch;
 pub mod bounds;
 pub mod clock;
+pub mod erasure;
 mod error;
 pub mod fair_queue;
 pub mod flows;

@@ -145,7 +145,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "top_level", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
     /// Print the job's output as it arrives, and then its outcome. Exits with 1 unless the job succeeds
@@ -240,6 +240,10 @@ pub(crate) struct OfArgs {
     /// Only flows that began under this version of their handler; 0 if it declared none
     #[arg(long, value_name = "N")]
     pub(crate) flow_version: Option<u32>,
+
+    /// Omit children, compensations, and the messages and timers of actors
+    #[arg(long)]
+    pub(crate) top_level: bool,
 }
 
 impl OfArgs {
@@ -254,6 +258,7 @@ impl OfArgs {
             error: query.error,
             arguments: query.arguments,
             flow_version: query.version,
+            top_level: query.top_level,
         } = self.clone();
         query
     }

@@ -14,6 +14,7 @@ pub(crate) mod args;
 pub(crate) mod change;
 pub(crate) mod dead;
 pub(crate) mod enqueue;
+pub(crate) mod erase;
 pub(crate) mod flags;
 mod follow;
 mod import;

@@ -212,6 +212,8 @@ impl Mesh {
         };
         spawn(end.run());
         let mut ended = stopped.clone();
+        let ring = wired.retention.ring.clone();
+        let erase = crate::node::tasks::erasure::resume(identity.node.clone(), store.clone(), ring);
         let prune = retention::prune(
             pruning,
             identity.node.clone(),
@@ -221,8 +223,9 @@ impl Mesh {
         );
         let progress = progress::write(started.progress, wired.progress);
         let report = report::publish(started.lease_term, drain_limit, wired.report);
-        let tasks: [LocalBoxFuture<'static, ()>; 5] = [
+        let tasks: [LocalBoxFuture<'static, ()>; 6] = [
             Box::pin(prune),
+            Box::pin(erase),
             Box::pin(progress),
             Box::pin(report),
             Box::pin(record),

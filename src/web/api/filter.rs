@@ -26,6 +26,7 @@ pub(super) const FILTER: &[&str] = &[
     "waits_for",
     "unique",
     "metadata",
+    "top_level",
 ];
 
 pub(super) fn read(fields: &RequestFields, redaction: &Redaction) -> Result<JobQuery, ApiError> {
@@ -42,6 +43,7 @@ pub(super) fn read(fields: &RequestFields, redaction: &Redaction) -> Result<JobQ
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
     query.during = fields.text("during")?;
     query.halted = fields.flag("halted")?;
+    query.top_level = fields.flag("top_level")?;
     query.version = fields.number("version", 0..=u32::MAX)?;
     query.unique = short_text(fields, "unique")?;
     query.waits_for = short_text(fields, "waits_for")?;

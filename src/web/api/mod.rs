@@ -22,6 +22,7 @@ mod retention;
 mod routes;
 mod schedules;
 mod search;
+mod tenants;
 mod timeline;
 
 pub(super) use self::routes::scope;

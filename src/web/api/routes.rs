@@ -16,7 +16,7 @@ use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use super::{
     actors, changes, controls, dashboard, detail, enqueue, events, flows, outcome, overview,
-    retention, schedules, search,
+    retention, schedules, search, tenants,
 };
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
@@ -92,6 +92,8 @@ const ROUTES: &[Route] = routes! {
     GET "/retention" => retention::list,
     PUT "/retention" body BODY_BYTES_MAX => retention::set,
     DELETE "/retention" [&["selector"]] => retention::remove,
+    POST "/tenants/{name}/erase" => tenants::erase,
+    GET "/erasures" => tenants::erasures,
     GET "/schedules" => schedules::list,
     POST "/schedules/{name}/pause" => schedules::pause,
     POST "/schedules/{name}/resume" => schedules::resume,

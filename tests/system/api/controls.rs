@@ -68,6 +68,16 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
         api.expect(status, "DELETE /retention?selector=dead:queue:audit", "").await;
     }
 
+    api.enqueue(json!({ "handler": "echo", "tenant": "leaving", "delay": "1h" })).await;
+    assert_eq!(
+        api.ok("GET /jobs?tenant=leaving&top_level=true").await["jobs"][0]["tenant"],
+        "leaving"
+    );
+    while api.ok("POST /tenants/leaving/erase").await["finished"] == false {}
+    assert_eq!(api.ok("GET /jobs?tenant=leaving").await["jobs"], json!([]));
+    assert_eq!(api.ok("GET /erasures").await, json!({ "tenants": [] }));
+    assert_eq!(api.expect(400, "POST /tenants/default/erase", "").await["field"], "name");
+
     api.until("GET /schedules", "/schedules/0/name", "new/year").await;
     assert_eq!(api.ok("POST /schedules/new%2Fyear/pause").await["changed"], true);
     assert!(api.ok("GET /schedules").await["schedules"][0]["paused_ms"].is_u64());

@@ -13,7 +13,7 @@ use super::flows::resume::{CHILDREN, DEADLINE, SIGNALS};
 use super::flows::signals::{COUNT_UNREAD, IS_READ, SENT};
 use super::inspect::actors::{MESSAGES, SERIAL_KEY, STATE_KEYS};
 use super::inspect::search::{
-    self, ACCEPTED, BODY, LATER, QUEUED, SET_ASIDE, SET_ASIDE_OLDEST_FIRST,
+    self, ACCEPTED, BODY, LATER, QUEUED, SET_ASIDE, SET_ASIDE_OLDEST_FIRST, TENANT_JOBS,
 };
 use super::inspect::waits::WAITS;
 use super::jobs::attempts::{
@@ -35,7 +35,8 @@ use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
 use super::limits::gates::{
-    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, PARKED_AFTER, PARKED_JOBS, RESUMING, WAKES,
+    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, NEXT_RESUMING, PARKED_AFTER, PARKED_JOBS,
+    RESUMING, RESUMING_LEVEL, WAKES,
 };
 use super::nodes::leases::{CANCELLING, CLAIMS_OF};
 use super::nodes::recovery::{HELD, REQUEUE};
@@ -293,6 +294,9 @@ fn inspection_and_poll_queries_scan_only_the_tables_of_nodes_and_handlers() {
         (FINISHED_WITH, vec![]),
         (WAITING_FOR, vec![]),
         (NAMES, vec![]),
+        (TENANT_JOBS, vec![]),
+        (NEXT_RESUMING, vec![]),
+        (RESUMING_LEVEL, vec![]),
         (RESUMING, vec![]),
         (WAKES, vec![]),
         (PARKED_JOBS, vec![]),

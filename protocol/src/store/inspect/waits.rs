@@ -33,6 +33,7 @@ impl Request for ReadWaits {
 /// One reason why a job cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum WaitReason {
     /// A prerequisite is unfinished.
     Prerequisite {
@@ -79,7 +80,7 @@ pub enum WaitReason {
         name: String,
     },
     /// A node currently skips jobs like this one. The node reports this itself, so it is not in the
-    /// response to [`ReadWaits`].
+    /// response to `ReadWaits`.
     Node {
         /// The name of the node.
         node: NodeId,

@@ -16,6 +16,7 @@
 //! | `$25` to `$27` | the unique key, and the key and value of metadata |
 //! | `$28`, `$29` | the reasons, one per line, and the source of a `WaitFilter` |
 //! | `$30` to `$34` | the interval of a `During`, and its three flags |
+//! | `$35` | whether only top-level jobs match |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
@@ -81,7 +82,7 @@ macro_rules! scan {
                     SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
-                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key,
+                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin,
                         CASE WHEN $26 IS NOT NULL THEN j.metadata END AS metadata,
                         CASE WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
@@ -106,6 +107,8 @@ macro_rules! scan {
                         AND ($24 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $24 AND (s.run > coalesce(s.fresh_run, 1)
                             OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
                         AND ($25 IS NULL OR s.unique_key = $25) AND ($26 IS NULL OR s.metadata::json ->> $26 = $27)
+                        AND (NOT $35 OR s.is_message IS NOT TRUE AND {NOT_TIMER(s.origin)}
+                            AND NOT EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id OFFSET 0))
                         AND ($28 IS NULL OR {IS_SUSPENDED(s, $28)})
                         AND ($29 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
                             AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $29) > 0 OFFSET 0))
@@ -159,6 +162,13 @@ const ACCEPTED: &str = scan!(
     "0",
     "0",
     "(SELECT * FROM meshwork.jobs WHERE seq < $8 AND seq <= $19 ORDER BY seq DESC LIMIT $1) j
+     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
+);
+const TENANT_JOBS: &str = scan!(
+    "j.seq",
+    "0",
+    "0",
+    "(SELECT * FROM meshwork.jobs WHERE tenant = $12 AND tenant <> 'default' AND seq + 0 < $8 AND seq + 0 <= $19 ORDER BY seq + 0 DESC LIMIT $1) j
      CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
 );
 const SET_ASIDE: &str = scan!(
@@ -316,7 +326,9 @@ fn bits<const N: usize>(flags: [bool; N]) -> i32 {
 fn query(scan: &Scan) -> Query<'static> {
     let Scan { query, from, .. } = scan;
     let (sql, seq) = match from.source {
-        SearchIndex::Accepted | SearchIndex::Finished => (ACCEPTED, from.seq),
+        SearchIndex::Accepted | SearchIndex::Finished => {
+            (query.indexed_tenant().map_or(ACCEPTED, |_| TENANT_JOBS), from.seq)
+        }
         SearchIndex::SetAside if scan.is_oldest_first => {
             (SET_ASIDE_OLDEST_FIRST, from.seq_ascending())
         }
@@ -370,6 +382,7 @@ fn query(scan: &Scan) -> Query<'static> {
         during.is_some_and(|it| it.succeeded),
         during.is_some_and(|it| it.failed),
         during.is_some_and(|it| it.unfinished),
+        query.top_level,
     )
 }
 

@@ -43,6 +43,10 @@ macro_rules! entries {
 }
 
 pub(crate) const ACCEPTED: &str = entries!("NOT INDEXED", "s.seq < ?1 ORDER BY s.seq DESC");
+pub(crate) const TENANT_JOBS: &str = "
+    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
+    FROM jobs j INDEXED BY meshwork_tenant_jobs CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE j.tenant = ?2 AND j.tenant <> 'default' AND j.seq < ?1 ORDER BY j.seq DESC";
 pub(crate) const SET_ASIDE: &str = entries!(
     "INDEXED BY set_aside",
     sql!("s.state >= " FAILED " AND s.seq < ?1 ORDER BY s.seq DESC")
@@ -126,6 +130,9 @@ const VERSION: &str = "
     SELECT coalesce(version, 0), EXISTS (SELECT 1 FROM meshwork_steps WHERE job = ?1),
         coalesce(run, 1) > coalesce(fresh_run, 1)
     FROM job_states WHERE seq = ?1";
+const IS_TOP_LEVEL: &str = sql!("
+    SELECT NOT (s.is_message OR " {IS_TIMER("j.origin")} " OR EXISTS (SELECT 1 FROM meshwork_mail INDEXED BY meshwork_children WHERE child = s.seq))
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1");
 const FAILURES: &str = "SELECT at_ms FROM attempt_errors WHERE seq = ?1";
 const NEWEST: &str = "SELECT seq FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
@@ -185,10 +192,13 @@ struct IndexScan<'a> {
 
 impl IndexScan<'_> {
     fn source(&mut self) -> rusqlite::Result<bool> {
-        let Scan { from, horizon, is_oldest_first, .. } = self.scan;
+        let Scan { query, from, horizon, is_oldest_first, .. } = self.scan;
         let below = [from.seq.min(horizon.seq.saturating_add(1))];
         match from.source {
-            SearchIndex::Accepted | SearchIndex::Finished => self.entries(ACCEPTED, below),
+            SearchIndex::Accepted | SearchIndex::Finished => match query.indexed_tenant() {
+                Some(tenant) => self.entries(TENANT_JOBS, (below[0], tenant.as_str())),
+                None => self.entries(ACCEPTED, below),
+            },
             SearchIndex::SetAside if *is_oldest_first => {
                 self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
             }
@@ -344,6 +354,7 @@ impl IndexScan<'_> {
             metadata: metadata.as_ref(),
             awaits: &awaits,
             lifecycle: lifecycle.as_ref(),
+            is_top_level: self.scan.query.top_level && self.is_top_level(row.get(0)?)?,
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
@@ -362,6 +373,10 @@ impl IndexScan<'_> {
             finished_ms: row.get::<_, Option<i64>>(10)?.map(i64::cast_unsigned),
             failed_ms: failed_ms.collect::<rusqlite::Result<_>>()?,
         })
+    }
+
+    fn is_top_level(&self, seq: i64) -> rusqlite::Result<bool> {
+        self.tx.connection.prepare_cached(IS_TOP_LEVEL)?.query_row([seq], |row| row.get(0))
     }
 
     fn awaits(&self, seq: i64) -> rusqlite::Result<String> {

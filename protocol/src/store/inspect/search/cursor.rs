@@ -12,7 +12,7 @@ use crate::store::request::Request;
 /// them in the same order, so a job that advances during the search is not missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SearchIndex {
-    /// All jobs, in the order of their acceptance.
+    /// All jobs, or those of the query's tenant, in the order of their acceptance.
     Accepted,
     /// Failed, dead and cancelled jobs, in the order of their acceptance.
     SetAside,

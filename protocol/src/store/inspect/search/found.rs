@@ -9,10 +9,12 @@ use super::cursor::SearchCursor;
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::JobState;
 use crate::job::encoding::{FailedTry, StepBackoff};
+use crate::job::progress::Progress;
 use crate::options::EnqueueOptions;
 use crate::store::inspect::bounds::LIST_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};
+use crate::store::inspect::waits::WaitReason;
 use crate::store::jobs::bulk::BulkAction;
 use crate::store::request::Request;
 
@@ -69,6 +71,13 @@ pub struct FoundJob {
     /// What a suspended flow is doing, such as ``waiting for the signal `paid` ``. Its status is
     /// `Scheduled`, like that of a job that has not begun.
     pub waiting: Option<String>,
+    /// The reasons why the job cannot start, apart from its due time and a free slot. Only a search
+    /// fills this in.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<WaitReason>,
+    /// The latest progress of an unfinished job. Only a search fills this in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
     /// The number of attempts started since the job was accepted or last retried by an operator.
     pub attempts: u32,
     /// The maximum number of attempts, including the first. It is `UNCOUNTED` if the job is retried for
@@ -131,6 +140,8 @@ impl From<Hit> for FoundJob {
             status,
             halted,
             waiting: waiting.filter(|_| status == JobStatus::Scheduled),
+            waits_for: Vec::new(),
+            progress: None,
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             failed_try,

@@ -62,8 +62,10 @@ pub struct JobQuery {
     pub unique: Option<String>,
     /// Matches jobs whose metadata has this key with exactly this value.
     pub metadata: Option<(String, String)>,
+    /// Omits children, compensations, and the messages and timers of actors.
+    pub top_level: bool,
     /// Lists the jobs newest first, and misses none whose status changes during the search. This
-    /// reads every job, so it is slow in a large store. Otherwise, a search by status reads only
+    /// reads every job, or every job of the `tenant` unless that is the default one. Otherwise, a search by status reads only
     /// the jobs with that status, and lists waiting jobs by handler and queue. Bulk actions ignore
     /// this field.
     pub newest_first: bool,
@@ -80,6 +82,13 @@ impl JobQuery {
     #[doc(hidden)]
     pub fn has_status(&self, status: JobStatus) -> bool {
         self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+
+    /// Returns the query's tenant if the stores have an index of its jobs. They have none for the
+    /// default tenant, so that a mesh without tenants does not pay for it.
+    #[doc(hidden)]
+    pub fn indexed_tenant(&self) -> Option<&Tenant> {
+        self.tenant.as_ref().filter(|tenant| **tenant != Tenant::default_tenant())
     }
 
     /// Converts `waits_for` to the filter that stores apply.

@@ -136,6 +136,7 @@ pub struct ScanBody<'a> {
     /// The mailbox sources that the job's unanswered waits list, one per line.
     pub awaits: &'a str,
     pub lifecycle: Option<&'a JobLifecycle>,
+    pub is_top_level: bool,
 }
 
 /// Executes a [`Scan`]. The store passes the index entries to the scanner one by one.
@@ -228,6 +229,7 @@ impl<'a> Scanner<'a> {
             && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
             && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
             && query.during.as_ref().is_none_or(is_within)
+            && (job.is_top_level || !query.top_level)
             && query.version.is_none_or(|version| Some(version) == job.version)
             && query.key.as_deref().is_none_or(|key| Some(key) == job.key)
             && query.unique.as_deref().is_none_or(|key| Some(key) == job.unique)

@@ -52,7 +52,13 @@ impl TableRow {
         }
     }
 
-    fn matches(&self, now: StoreTime, seq: i64, scanner: &mut Scanner<'_>) -> bool {
+    fn matches(
+        &self,
+        now: StoreTime,
+        seq: i64,
+        has_parent: bool,
+        scanner: &mut Scanner<'_>,
+    ) -> bool {
         let spec = &self.spec;
         let head = ScanHead {
             seq,
@@ -86,6 +92,7 @@ impl TableRow {
             metadata: spec.terms.metadata.as_ref(),
             awaits: &awaits,
             lifecycle: Some(&lifecycle),
+            is_top_level: !has_parent && !spec.is_message() && !spec.is_timer(),
         };
         scanner.matches_body(&body)
     }
@@ -119,7 +126,9 @@ impl Apply<Scan> for JobTable {
             }
             scanner.reach(IndexPosition { seq, ..IndexPosition::start(source) }, 1);
             let has_step_after = |ms| row.steps.iter().any(|step| scanner.is_since(step.at_ms, ms));
-            if !m.steps_until_ms.is_some_and(has_step_after) && row.matches(now, seq, &mut scanner)
+            let has_parent = row.parent.is_some_and(|(parent, _)| self.rows.contains_key(&parent));
+            if !m.steps_until_ms.is_some_and(has_step_after)
+                && row.matches(now, seq, has_parent, &mut scanner)
             {
                 scanner.add(row.hit(now, m.has_previews));
             }

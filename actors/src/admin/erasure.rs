@@ -1,0 +1,182 @@
+//! [Erases](meshwork_protocol::store::erasure) tenants.
+
+use std::time::Duration;
+
+use actix_rt::time::{Instant, sleep};
+use meshwork_protocol::durable::inspect::ActorQuery;
+use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::schedule::ScheduleRecord;
+use meshwork_protocol::schedule::record::edit;
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::erasure::{self, ERASURES_MAX, EraseError, Erased, Erasures};
+use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
+use meshwork_protocol::store::jobs::schedules::{ScheduleRow, Swapped};
+use meshwork_protocol::store::{
+    BulkAction, Delete, JobQuery, Leases, ReadSchedules, StoreError, StoreResult,
+};
+
+use super::Admin;
+use crate::request::json::JobJson;
+
+/// The pause after a pass that could delete nothing, for example because a handler is still running.
+const PASS_PAUSE: Duration = Duration::from_millis(200);
+
+/// The maximum number of attempts to change the record. Each conflict means that another process
+/// has succeeded.
+const TRIES_MAX: usize = 256;
+
+/// One pass over a tenant's data.
+struct Pass<'a> {
+    admin: Admin<'a>,
+    tenant: &'a Tenant,
+    erased: &'a mut Erased,
+    has_found: bool,
+}
+
+impl Admin<'_> {
+    /// Lists the tenants that are being erased, oldest request first.
+    pub async fn erasures(self) -> StoreResult<Erasures> {
+        erasure::decode(&self.state(erasure::key()).await?)
+    }
+
+    /// Stops the tenant's jobs from starting, and records that it has to be erased.
+    pub async fn begin_erasure(self, tenant: &Tenant) -> Result<(), EraseError> {
+        erasure::check(tenant)?;
+        let leases = self.store.call(Leases).await?;
+        for (_, schedule) in self.schedules_of(tenant).await? {
+            if schedule.is_declared(|node| leases.iter().any(|it| it.owner.node == *node)) {
+                return Err(EraseError::DeclaredSchedule(schedule.definition.name));
+            }
+        }
+        let others = self.erasures().await?;
+        if others.len() >= ERASURES_MAX && !others.contains_key(tenant) {
+            return Err(EraseError::TooMany);
+        }
+        self.store.call(erasure::block(tenant, true)).await?;
+        let request = fastrand::u32(..);
+        Ok(self.edit_erasures(&|all| _ = all.insert(tenant.clone(), request)).await?)
+    }
+
+    /// Runs passes until nothing of the tenant is left. `erased` is valid even if this fails or is
+    /// dropped.
+    pub async fn finish_erasure(self, tenant: &Tenant, erased: &mut Erased) -> StoreResult<()> {
+        loop {
+            let before = *erased;
+            if self.erase_once(tenant, erased).await? {
+                return Ok(());
+            }
+            if *erased == before {
+                sleep(PASS_PAUSE).await;
+            }
+        }
+    }
+
+    /// Runs one pass, and ends the erasure if that finds nothing. Returns whether it has ended.
+    pub async fn erase_once(self, tenant: &Tenant, erased: &mut Erased) -> StoreResult<bool> {
+        let Some(request) = self.erasures().await?.swap_remove(tenant) else { return Ok(true) };
+        let mut pass = Pass { admin: self, tenant, erased, has_found: false };
+        // Jobs come before actors, because a running message can still write its actor's state.
+        pass.schedules().await?;
+        pass.jobs().await?;
+        pass.actors().await?;
+        if pass.has_found {
+            return Ok(false);
+        }
+        if pass.is_wanted().await? {
+            self.store.call(erasure::block(tenant, false)).await?;
+            self.edit_erasures(&|all| all.retain(|of, it| (of, *it) != (tenant, request))).await?;
+        }
+        Ok(!pass.is_wanted().await?)
+    }
+
+    async fn schedules_of(
+        self,
+        tenant: &Tenant,
+    ) -> StoreResult<Vec<(ScheduleRow, ScheduleRecord)>> {
+        let of_tenant = |row: ScheduleRow| {
+            let record = ScheduleRecord::decode(&row)?;
+            let job = JobJson::parse(record.definition.job.as_ref()?.as_bytes()).ok()?;
+            (job.options.tenant.as_ref() == Some(tenant)).then_some((row, record))
+        };
+        let rows = self.store.call(ReadSchedules::default()).await?.rows;
+        Ok(rows.into_iter().filter_map(of_tenant).collect())
+    }
+
+    async fn edit_erasures(self, edit: &(dyn Fn(&mut Erasures) + Sync)) -> StoreResult<()> {
+        for _ in 0..TRIES_MAX {
+            let old = self.state(erasure::key()).await?;
+            let mut erasures = erasure::decode(&old)?;
+            edit(&mut erasures);
+            let new = erasure::encode(&old, &erasures, fastrand::i64(..));
+            if self.swap_state(erasure::key(), &old, new).await?.is_ok() {
+                return Ok(());
+            }
+        }
+        Err(StoreError::Busy("other processes keep erasing tenants".into()))
+    }
+}
+
+impl Pass<'_> {
+    /// Returns whether the erasure is still unfinished. Call this between reading data and deleting it.
+    async fn is_wanted(&self) -> StoreResult<bool> {
+        Ok(self.admin.erasures().await?.contains_key(self.tenant))
+    }
+
+    async fn schedules(&mut self) -> StoreResult<()> {
+        for (row, _) in self.admin.schedules_of(self.tenant).await? {
+            self.has_found = true;
+            if self.is_wanted().await? {
+                let removal = edit(row.key, Some(row.version), fastrand::i64(..), None, Vec::new());
+                let swapped = self.admin.store.call(removal).await?;
+                self.erased.schedules += u64::from(swapped == Swapped::Yes);
+            }
+        }
+        Ok(())
+    }
+
+    async fn jobs(&mut self) -> StoreResult<()> {
+        let mut query = JobQuery::default();
+        query.tenant = Some(self.tenant.clone());
+        let mut pages = self.admin.pages(query);
+        while let Some(hits) = pages.next(BULK_STEP_MAX).await? {
+            self.has_found |= !hits.is_empty();
+            if !self.is_wanted().await? {
+                break;
+            }
+            let (began, jobs) = (Instant::now(), || hits.iter().map(|hit| &hit.summary));
+            let unfinished: Vec<JobId> =
+                jobs().filter(|job| !job.state.is_final()).map(|job| job.id).collect();
+            if !unfinished.is_empty() {
+                self.admin.apply(BulkAction::Cancel, unfinished).await?;
+            }
+            if !hits.is_empty() {
+                let delete = Delete { jobs: jobs().map(|job| job.id).collect() };
+                self.erased.jobs += self.admin.store.call(delete).await?.len() as u64;
+                sleep(pause_after(began.elapsed())).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn actors(&mut self) -> StoreResult<()> {
+        let (query, mut cursor) = (ActorQuery::new().tenant(self.tenant.clone()), None);
+        loop {
+            let began = Instant::now();
+            let page = self.admin.actors(&query, cursor, BULK_STEP_MAX).await?;
+            self.has_found |= !page.actors.is_empty();
+            for actor in &page.actors {
+                let key = StateKey { tenant: self.tenant.clone(), key: actor.address().into() };
+                let old = self.admin.state(key.clone()).await?;
+                if old.record.is_some() && self.is_wanted().await? {
+                    let swapped = self.admin.swap_state(key, &old, State::default()).await?;
+                    self.erased.actors += u64::from(swapped.is_ok());
+                }
+            }
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(());
+            }
+            sleep(pause_after(began.elapsed())).await;
+        }
+    }
+}

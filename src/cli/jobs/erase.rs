@@ -1,0 +1,46 @@
+//! Implements `meshwork erase`, which deletes all data of a tenant.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use meshwork_protocol::store::erasure::Erased;
+use serde_json::json;
+
+use crate::Tenant;
+use crate::cli::jobs::args::StoreArgs;
+use crate::cli::{database, output};
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Delete all jobs, actors and schedules of a tenant",
+    long_about = "Deletes a tenant's jobs with their steps and output, its actors and timers, its \
+                  schedules and its mesh-wide limit. Unfinished jobs are cancelled, and no \
+                  compensation runs. This cannot be undone.\n\n\
+                  The command ends when nothing is left. If it is interrupted, a node continues.",
+    after_help = "Examples:\n  meshwork erase --db jobs.db --tenant acme"
+)]
+pub(crate) struct EraseArgs {
+    /// The tenant to erase
+    #[arg(long, value_name = "NAME")]
+    tenant: Tenant,
+
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+/// Runs the command.
+pub(crate) fn run(EraseArgs { tenant, store }: &EraseArgs) -> ExitCode {
+    database::with_client(store.db.as_ref(), async |client| {
+        let erased = client.erase_tenant(tenant).await?;
+        let Erased { jobs, actors, schedules, .. } = erased;
+        output::out(&if store.json {
+            json!({ "tenant": tenant, "erased": erased }).to_string()
+        } else {
+            format!(
+                "nothing is left of the tenant {tenant}; deleted jobs: {jobs}, actors: {actors}, \
+                 schedules: {schedules}"
+            )
+        });
+        Ok(ExitCode::SUCCESS)
+    })
+}
