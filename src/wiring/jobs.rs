@@ -1,13 +1,12 @@
 //! Connects and starts the actors that queue, run and steal jobs.
 
-use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use meshwork_actors::jobs::attempt::Polling;
-use meshwork_actors::jobs::deque_owner::{self, DequeOwner};
+use meshwork_actors::jobs::deque_owner::{self, DequeOwner, UnreadyHandlers};
 use meshwork_actors::jobs::hooks::Hooks;
 use meshwork_actors::jobs::lease_keeper::{self, LeaseKeeper};
 use meshwork_actors::jobs::messages::Answered;
@@ -27,10 +26,8 @@ use meshwork_protocol::dispatch::deque::Dispatcher;
 use meshwork_protocol::dispatch::lease::LeaseHolder;
 use meshwork_protocol::dispatch::steal::{RateLimit, Thief};
 use meshwork_protocol::fair::TenantOptionsMap;
-use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::sort::CollectOrdered;
-use tokio::sync::watch;
 
 use crate::setup::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring};
@@ -213,7 +210,7 @@ pub(crate) struct Setup {
     /// The store's notices about jobs that were enqueued without a node.
     pub(crate) notices: Option<Notices>,
     /// The handlers that currently lack a database connection, or `None` if no handler needs one.
-    pub(crate) unconnected: Option<watch::Receiver<BTreeSet<HandlerName>>>,
+    pub(crate) unready: Option<UnreadyHandlers>,
 }
 
 /// The job actors, connected but not yet started.
@@ -254,7 +251,7 @@ impl JobWiring {
                 registered: setup.registered,
                 run_by_test: setup.run_by_test,
                 notices: setup.notices,
-                unconnected: setup.unconnected,
+                unready: setup.unready,
             };
             move |_| DequeOwner::new(dispatcher, setup, recipients.deque)
         }));

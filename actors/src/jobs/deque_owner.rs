@@ -48,6 +48,7 @@ use meshwork_protocol::dispatch::placement::EnqueueRefusal;
 use meshwork_protocol::dispatch::roles::PeerProfile;
 use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::job::handlers::HandlerSet;
+use meshwork_protocol::job::obstacle::Obstacle;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
@@ -145,8 +146,18 @@ pub struct Setup {
     /// The store's notifications about jobs that were inserted without going through a node. `None`
     /// if the store sends no notifications.
     pub notices: Option<Notices>,
-    /// The handlers that currently lack a database connection, or `None` if no handler needs one.
-    pub unconnected: Option<watch::Receiver<BTreeSet<HandlerName>>>,
+    /// `None` if no handler needs a resource that can be unavailable.
+    pub unready: Option<UnreadyHandlers>,
+}
+
+/// The handlers that currently lack a resource, such as a database connection. The node claims no
+/// jobs for them.
+#[derive(Clone)]
+pub struct UnreadyHandlers {
+    /// The names of the handlers.
+    pub names: watch::Receiver<BTreeSet<HandlerName>>,
+    /// The obstacle that names the resource.
+    pub obstacle: Obstacle,
 }
 
 /// The actor that accepts jobs and owns the deque, the node's local run queue.
@@ -372,15 +383,16 @@ impl Actor for DequeOwner {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        if let Some(mut unconnected) = self.setup.unconnected.take() {
+        if let Some(UnreadyHandlers { mut names, obstacle }) = self.setup.unready.take() {
             // This precedes every other input, because any of them can cause the first claim.
-            let (now, handlers) = (self.driver.now(), unconnected.borrow_and_update().clone());
-            self.driver.machine_mut().handle(now, Input::Unconnected(handlers));
+            let (now, handlers) = (self.driver.now(), names.borrow_and_update().clone());
+            self.driver.machine_mut().handle(now, Input::Unready(handlers, obstacle));
             let me = ctx.address();
             let forward = async move {
-                while unconnected.changed().await.is_ok() {
-                    me.do_send(Answered(Input::Unconnected(
-                        unconnected.borrow_and_update().clone(),
+                while names.changed().await.is_ok() {
+                    me.do_send(Answered(Input::Unready(
+                        names.borrow_and_update().clone(),
+                        obstacle,
                     )));
                 }
             };

@@ -42,17 +42,27 @@ pub enum Obstacle {
     NoConnection,
     /// The job's handler is a blocking one, and all threads for such handlers are busy.
     NoThread,
+    /// The job's handler is a warm worker, and none of its processes is ready.
+    NoWorker,
 }
 
 impl Obstacle {
     /// Returns `true` if the node leaves the job to its peers, instead of running it later.
     pub fn is_for_peers(self) -> bool {
         use Obstacle::{
-            Draining, Isolation, Isolator, LastRetry, NoConnection, OtherQueue, Quarantine,
+            Draining, Isolation, Isolator, LastRetry, NoConnection, NoWorker, OtherQueue,
+            Quarantine,
         };
         matches!(
             self,
-            Draining | OtherQueue | Quarantine | Isolation | Isolator | LastRetry | NoConnection
+            Draining
+                | OtherQueue
+                | Quarantine
+                | Isolation
+                | Isolator
+                | LastRetry
+                | NoConnection
+                | NoWorker
         )
     }
 
@@ -80,6 +90,7 @@ impl fmt::Display for Obstacle {
             Self::LastRetry => "leaves the last attempt of such a job to another node",
             Self::NoConnection => "has no database connection for the handler's transaction",
             Self::NoThread => "has no free thread for blocking handlers",
+            Self::NoWorker => "has no worker that is ready for the handler",
         })
     }
 }

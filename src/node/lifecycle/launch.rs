@@ -11,6 +11,7 @@ use crate::setup::config::ConfigError;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::turn_runner::Codecs;
+use meshwork_actors::jobs::deque_owner::UnreadyHandlers;
 use meshwork_actors::jobs::hooks::Hook;
 use meshwork_actors::jobs::runner::{Extensions, Handlers};
 use meshwork_actors::runtime::clock::Clock;
@@ -237,15 +238,18 @@ pub(crate) async fn start_actors(
             return Err(error);
         }
     };
+    // Only `meshwork node` supplies this value, and none of its handlers takes a transaction.
+    let unready = extensions.get::<UnreadyHandlers>().as_deref().cloned();
     #[cfg(feature = "postgres-no-provider")]
-    let unconnected = match extensions.get::<Transactions>() {
+    let unready = match extensions.get::<Transactions>() {
         Some(pool) if config.slots > 0 && !transactional.is_empty() => {
-            Some(keep_connected(pool, transactional, store.clone(), &arbiters.tenants[0]).await)
+            let names =
+                keep_connected(pool, transactional, store.clone(), &arbiters.tenants[0]).await;
+            let obstacle = meshwork_protocol::job::obstacle::Obstacle::NoConnection;
+            Some(UnreadyHandlers { names, obstacle })
         }
-        _ => None,
+        _ => unready,
     };
-    #[cfg(not(feature = "postgres-no-provider"))]
-    let unconnected = None;
     if let Some(notices) = &notices {
         extensions = extensions.with(notices.mail_router());
     }
@@ -365,7 +369,7 @@ pub(crate) async fn start_actors(
             tenants,
             cancel_grace: config.cancel_grace,
             notices,
-            unconnected,
+            unready,
         },
         singletons: Singletons {
             definitions: program.singletons,

@@ -605,11 +605,16 @@ impl Machine for Dispatcher {
                 }
                 self.receive(now, jobs, source == JobSource::Stolen);
             }
-            Input::Unconnected(handlers) => {
-                if !self.exclusions.unconnected.is_subset(&handlers) {
+            Input::Unready(handlers, obstacle) => {
+                if self
+                    .exclusions
+                    .unready
+                    .as_ref()
+                    .is_some_and(|(old, _)| !old.is_subset(&handlers))
+                {
                     self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
                 }
-                self.exclusions.unconnected = handlers;
+                self.exclusions.unready = (!handlers.is_empty()).then_some((handlers, obstacle));
                 self.release_excluded(now);
             }
             Input::Release(space) => self.capacity.release(space),

@@ -19,8 +19,8 @@ use crate::routing::peers::Peers;
 pub(super) struct Exclusions {
     /// The pairs of tenant and handler that have a job which blocks one of the executor's threads.
     pub(super) blocking: BlockedKinds,
-    /// The handlers for which the node has no database connection.
-    pub(super) unconnected: BTreeSet<HandlerName>,
+    /// The handlers that lack a resource, such as a database connection, and the obstacle that names it.
+    pub(super) unready: Option<(BTreeSet<HandlerName>, Obstacle)>,
     pub(super) quarantine: Quarantine,
     pub(super) suspect_routing: SuspectRouting,
     pub(super) last_retries: LastRetries,
@@ -35,8 +35,10 @@ impl Exclusions {
         peers: &Peers,
     ) -> Option<Obstacle> {
         let blocks = || self.blocking.contains(&(job.tenant.clone(), job.handler.clone()));
-        if self.unconnected.contains(&job.handler) {
-            Some(Obstacle::NoConnection)
+        if let Some((handlers, obstacle)) = &self.unready
+            && handlers.contains(&job.handler)
+        {
+            Some(*obstacle)
         } else if self.quarantine.excludes(job) {
             Some(Obstacle::Quarantine)
         } else if self.suspect_routing.is_active && !is_suspect && peers.run(&job.handler) {
@@ -50,8 +52,9 @@ impl Exclusions {
     /// are left to unlinked peers.
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
-        let unconnected = self.unconnected.iter().cloned().map(ExcludedJobs::Handler);
-        list.extend(unconnected.map(|jobs| (jobs, Obstacle::NoConnection)));
+        if let Some((handlers, obstacle)) = &self.unready {
+            list.extend(handlers.iter().map(|it| (ExcludedJobs::Handler(it.clone()), *obstacle)));
+        }
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
         // A claim cannot ask for crash suspects only, and skipping a handler would skip its
         // suspects too. No handler is therefore skipped while the store may have more suspects.
@@ -71,7 +74,7 @@ impl Exclusions {
     /// promptly. It also does not steal, because it cannot choose which jobs it is offered.
     pub(super) fn leaves_jobs(&self) -> bool {
         self.suspect_routing.is_active
-            || !self.unconnected.is_empty()
+            || self.unready.is_some()
             || self.quarantine.is_excluding()
             || self.last_retries.excluded().next().is_some()
     }

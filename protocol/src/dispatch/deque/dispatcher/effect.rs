@@ -14,6 +14,7 @@ use crate::dispatch::quarantine::QuarantineChange;
 use crate::dispatch::roles::PeerProfile;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::handlers::{HandlerSet, HandlersDigest};
+use crate::job::obstacle::Obstacle;
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::member::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
@@ -108,8 +109,8 @@ pub enum Input {
     Handlers(HandlersDigest, Option<HandlerSet>),
     /// The answer to [`Effect::ReadUnserved`], or `None` if the request failed.
     Unserved(Option<Vec<UnservedHandler>>),
-    /// The handlers for which the node has no database connection from now on.
-    Unconnected(BTreeSet<HandlerName>),
+    /// The handlers that lack a resource from now on, and the obstacle that names the resource.
+    Unready(BTreeSet<HandlerName>, Obstacle),
     /// A peer has died or left, and needs no more hints.
     PeerEnded(NodeId),
     /// The result of an insert. Each plan from [`Dispatcher::enqueue`](super::Dispatcher::enqueue)

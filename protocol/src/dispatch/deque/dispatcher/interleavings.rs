@@ -157,7 +157,7 @@ fn kind(input: &Input) -> usize {
             ExecutorReport::Outlasted => 27,
             ExecutorReport::Resumed(_) => 28,
         },
-        Input::Unconnected(_) => 29,
+        Input::Unready(..) => 29,
     }
 }
 
@@ -419,7 +419,7 @@ impl Model {
             Op::Credit(more, leaving, hands_over) => self.credit(more, leaving, hands_over),
             Op::Report(9, of) => {
                 let handlers = (of == 0).then(|| handler("digest"));
-                self.handle(Input::Unconnected(handlers.into_iter().collect()));
+                self.handle(Input::Unready(handlers.into_iter().collect(), Obstacle::NoConnection));
             }
             Op::Report(which, of) => self.report(which, tenant(of.into())),
             Op::Nudged(priority, ms) => {

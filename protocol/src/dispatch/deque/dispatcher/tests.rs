@@ -913,12 +913,12 @@ fn dispatcher_leaves_jobs_in_the_store_while_their_handler_has_no_connection() {
     push(&mut it, at_ms(0), [1]);
     trace(&mut it);
     let unconnected: BTreeSet<_> = [spec(0).handler].into();
-    it.handle(at_ms(1), Input::Unconnected(unconnected.clone()));
+    it.handle(at_ms(1), Input::Unready(unconnected.clone(), Obstacle::NoConnection));
     assert_eq!((it.queued(), it.obstacle(&spec(1), false)), (0, Some(Obstacle::NoConnection)));
     assert_eq!(claim_conditions(&mut it).handlers, unconnected);
     answer(&mut it, at_ms(2), []);
     trace(&mut it);
-    it.handle(at_ms(3), Input::Unconnected(BTreeSet::new()));
+    it.handle(at_ms(3), Input::Unready(BTreeSet::new(), Obstacle::NoConnection));
     assert!(claim_conditions(&mut it).handlers.is_empty());
 }
 
