@@ -7,6 +7,7 @@
 //! `worker_main` uses the smaller lexopt, because it is compiled into every application that embeds
 //! meshwork.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::cli::jobs::args::{
 };
 use crate::cli::jobs::limits::LimitsArgs;
 use crate::cli::jobs::nodes::{DrainArgs, NodesArgs};
-use crate::cli::run_settings::{RunSettings, RunSpec, parse_timeout};
+use crate::cli::run_settings::{RunSettings, RunSpec, parse_count, parse_timeout};
 use crate::cli::schedules::args::SchedulesArgs;
 use crate::cli::settings::{self, SettingFlags};
 use crate::cli::sim::args::SimArgs;
@@ -261,8 +262,8 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
                   immediately. SIGHUP reloads the keys if the node has a settings file or a key \
                   file; otherwise SIGHUP acts like SIGTERM, except under nohup. The node prints a \
                   line whenever a member joins, is suspected, dies or leaves.\n\n\
-                  Each --run flag maps a job kind to a shell command. Without --run, the node \
-                  handles one example kind, `digest`, whose arguments are {\"path\": FILE, \
+                  Each --run or --worker flag maps a job kind to a shell command. Without them, the \
+                  node handles one example kind, `digest`, whose arguments are {\"path\": FILE, \
                   \"wait_ms\": MS}. All nodes of a mesh must use the same database.\n\n\
                   Each setting can be given in a file (`slots = 8`), in the environment \
                   (MESHWORK_SLOTS=8) or as a flag (--slots 8). Flags override the environment, \
@@ -290,9 +291,23 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "KIND=COMMAND")]
     pub(crate) run: Vec<RunSpec>,
 
-    /// Timeout for each --run command, unless the job sets its own [default: 15m]
+    /// Timeout for each attempt under --run or --worker, unless the job sets its own [default: 15m]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_timeout)]
     pub(crate) run_timeout: Option<Duration>,
+
+    /// Keep COMMAND running, and send it the jobs of KIND as JSON lines; may be repeated
+    ///
+    /// The command reads jobs from file descriptor 3 and writes replies to file descriptor 4. Its stdout
+    /// and stderr go to the node's log. The node claims jobs only while a worker is ready, and restarts a
+    /// worker that exits. See docs/jobs/processes.md#warm-workers for an example.
+    ///
+    /// In the settings file, write worker = ["KIND=COMMAND"]. This flag replaces that list.
+    #[arg(long, value_name = "KIND=COMMAND")]
+    pub(crate) worker: Vec<RunSpec>,
+
+    /// Number of processes for each --worker, at most --slots [default: 1]
+    #[arg(long, value_name = "N", allow_hyphen_values = true, value_parser = parse_count)]
+    pub(crate) worker_count: Option<NonZeroU16>,
 
     /// Read settings from this TOML file [default: the value of MESHWORK_CONFIG, if set]
     #[arg(long, value_name = "FILE")]
@@ -328,7 +343,14 @@ impl NodeArgs {
     /// supplied the invalid value.
     pub(crate) fn configure(&self) -> Result<(MeshBuilder, RunSettings), String> {
         let (builder, run) = settings::configure("", self.config.as_deref(), &self.settings)?;
-        Ok((builder, run.with_flags(&self.run, self.run_timeout)?))
+        let run = run.with_flags(RunSettings {
+            commands: self.run.clone(),
+            timeout: self.run_timeout,
+            workers: self.worker.clone(),
+            worker_count: self.worker_count,
+        })?;
+        run.check_workers(builder.config.slots)?;
+        Ok((builder, run))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Implements the example job `digest`, which computes the hash, size and line count of one file. The demo
-//! runs it, and so does a node started without `--run`.
+//! runs it, and so does a node started without commands.
 
 use std::fmt;
 use std::fs::File;

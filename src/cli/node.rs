@@ -77,7 +77,7 @@ async fn run_node(
     warn_of_ignored_url(&builder);
     let mut waiting = builder.program.waiting.0.subscribe();
     let (builder, commands) = ShellCommands::register(builder, run);
-    let builder = if run.commands.is_empty() { builder.job(digest::handle) } else { builder };
+    let builder = if run.is_empty() { builder.job(digest::handle) } else { builder };
     let mut start = std::pin::pin!(builder.status_socket(None).start());
     let mesh = tokio::select! {
         mesh = &mut start => mesh.map_err(format_start_error)?,
@@ -92,6 +92,7 @@ async fn run_node(
             return Ok(leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await);
         }
     };
+    commands.start_workers();
     let mut drain = mesh.watch_drain();
     // Subscribe before printing the first line, because a script that reads it may start a peer at
     // once.
@@ -193,7 +194,7 @@ fn format_start_error(error: StartError) -> String {
     match error {
         StartError::Store(error) => format!("--db: {error}"),
         StartError::DuplicateHandler(kind) => format!(
-            "--run: the job kind `{kind}` has more than one command; use one --run flag per kind"
+            "--run: the job kind `{kind}` has more than one command; use one --run or --worker flag per kind"
         ),
         error => settings::with_flag(&error.to_string()),
     }

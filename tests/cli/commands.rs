@@ -25,8 +25,7 @@ impl Script {
     }
 
     fn ended(&self, id: &str) -> Value {
-        self.shell.until(&format!(r#"meshwork jobs {id} --json | grep '"outcome":"'"#));
-        serde_json::from_str(&self.shell.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
+        ended(&self.shell, id)
     }
 
     fn run(&self, words: &str) -> Value {
@@ -34,9 +33,15 @@ impl Script {
     }
 }
 
+/// Waits until the job has finished, and returns its details.
+pub(crate) fn ended(shell: &ShellDir, id: &str) -> Value {
+    shell.until(&format!(r#"meshwork jobs {id} --json | grep '"outcome":"'"#));
+    serde_json::from_str(&shell.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
+}
+
 /// A shell command that succeeds once the process whose id is in the file `pid` has exited. It
 /// checks both `/proc` and `ps`, because a system may lack either.
-const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/status \
+pub(crate) const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/status \
                     && ! ps -o stat= -p $(cat pid) | grep -v Z";
 const HANGS: &str = "#!/bin/sh\ntrap '' TERM\nsleep 100 & echo $! >pid\nwait";
 

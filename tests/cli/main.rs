@@ -23,3 +23,4 @@ mod sim;
 #[cfg(target_os = "linux")]
 mod steps;
 mod terminal;
+mod workers;

@@ -57,7 +57,7 @@ fn errors_name_the_flag() {
         (
             1,
             "--run a=b --run a=c",
-            "--run: the job kind `a` has more than one command; use one --run flag per kind",
+            "--run: the job kind `a` has more than one command; use one --run or --worker flag per kind",
         ),
         (1, "--buffer 4 --steal-threshold 5", "--steal-threshold is 5"),
         (1, "--bind 192.0.2.1:1", "pass --insecure"),

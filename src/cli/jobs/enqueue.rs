@@ -7,7 +7,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Insert, Inserted, JobIdentity, Leases, ReadIdentities};
 use serde_json::json;
 
-use crate::cli::command::running_tenant;
+use crate::cli::command::or_running_tenant;
 use crate::cli::database;
 use crate::cli::jobs::args::EnqueueArgs;
 use crate::cli::jobs::import;
@@ -20,7 +20,7 @@ pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
         let store = admin.store();
         let flags = JobJson::parse(&serde_json::to_vec(&args.options)?)?;
         let mut flags = JobJson { handler: args.handler.clone(), ..flags };
-        flags.options.tenant = flags.options.tenant.or(running_tenant());
+        flags.options.tenant = or_running_tenant(flags.options.tenant)?;
         let maker = JobFactory::new(flags, store.call(Leases).await?);
         Ok(match &args.from {
             None => {

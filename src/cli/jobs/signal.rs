@@ -10,7 +10,7 @@ use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::cli::command::running_tenant;
+use crate::cli::command::or_running_tenant;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::output;
@@ -73,8 +73,8 @@ impl SignalArgs {
 
     fn receiver(&self) -> Result<Receiver, SignalError> {
         if let Some(handler) = self.handler.clone() {
-            let tenant =
-                self.tenant.clone().or_else(running_tenant).unwrap_or_else(Tenant::default_tenant);
+            let tenant = or_running_tenant(self.tenant.clone()).map_err(SignalError::Invalid)?;
+            let tenant = tenant.unwrap_or_else(Tenant::default_tenant);
             return Ok(Receiver::Holder { handler, tenant, unique: self.job.as_str().into() });
         }
         self.job.trim().parse().map(|job| Receiver::Job { job }).map_err(|_| {

@@ -30,6 +30,15 @@ const CHECK_BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Whether the shell runs every line of a script.
 pub(crate) const RUNS_MANY_LINES: bool = true;
 
+/// A script prefix that moves the pipes of stdin and stdout to the file descriptors 3 and 4. Stdin is
+/// then empty, and stdout joins stderr. The shell does this because Rust would need unsafe code.
+pub(crate) const WORKER_REDIRECTION: Option<&str> = Some("exec 3<&0 4>&1 </dev/null >&2;");
+
+/// Returns the number of bytes that were written to `pipe` but not read. macOS always reports 0.
+pub(crate) fn unread_bytes(pipe: &ChildStdin) -> u64 {
+    rustix::io::ioctl_fionread(pipe).unwrap_or(0)
+}
+
 /// Returns a command that runs `script` in the system's shell.
 pub(crate) fn shell(script: &str) -> Command {
     let mut shell = Command::new("/bin/sh");

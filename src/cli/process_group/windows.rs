@@ -14,6 +14,14 @@ const CREATE_NO_WINDOW: u32 = 0x0800_0000;
 /// reports success.
 pub(crate) const RUNS_MANY_LINES: bool = false;
 
+/// `cmd.exe` cannot give a program more than the three standard streams.
+pub(crate) const WORKER_REDIRECTION: Option<&str> = None;
+
+/// Returns 0, because only workers need this number.
+pub(crate) fn unread_bytes(_: &ChildStdin) -> u64 {
+    0
+}
+
 /// Returns a command that runs `script` in the system's shell.
 pub(crate) fn shell(script: &str) -> Command {
     let mut shell = Command::new("cmd.exe");

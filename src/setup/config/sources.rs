@@ -29,12 +29,13 @@ const TENANT: &str = "tenant";
 const TENANTS: &str = "tenants";
 /// The prefix of the per-schedule tables, `schedule.NAME`.
 const SCHEDULE: &str = "schedule";
-/// The TOML keys that configure the shell commands of `meshwork node`. An embedded node has no such
+/// The TOML keys that list the shell commands of `meshwork node`. An embedded node has no such
 /// settings.
-const RUN: &str = "run";
-const RUN_TIMEOUT: &str = "run_timeout";
+const COMMAND_LISTS: [&str; 2] = ["run", "worker"];
+/// The TOML keys that configure those commands.
+const COMMAND_OPTIONS: [&str; 2] = ["run_timeout", "worker_count"];
 
-/// Receives the key and the value of each entry for [`RUN`] or [`RUN_TIMEOUT`].
+/// Receives the key and the value of each entry for [`COMMAND_LISTS`] or [`COMMAND_OPTIONS`].
 type TakeRun<'a> = &'a mut dyn FnMut(&str, &str) -> Result<(), String>;
 
 /// An unknown or invalid setting in a file, an environment variable or a call to
@@ -198,7 +199,8 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
 fn unknown(key: &str) -> String {
     let tables = Setting::all().iter().filter_map(|setting| setting.key().split_once('.'));
     let tables = tables.map(|(table, _)| table).chain([TENANT, SCHEDULE]);
-    let keys = Setting::all().iter().map(Setting::key).chain(tables).chain([RUN, RUN_TIMEOUT]);
+    let keys = Setting::all().iter().map(Setting::key).chain(tables);
+    let keys = keys.chain(COMMAND_LISTS).chain(COMMAND_OPTIONS);
     let of_tenant = key.strip_prefix("tenant.").and_then(|rest| rest.rsplit_once('.'));
     let meant = match of_tenant {
         Some((name, option)) => nearest(option, tenant_settings().map(|(key, _)| key.to_owned()))
@@ -210,7 +212,7 @@ fn unknown(key: &str) -> String {
     if key.split('.').next() == Some(SCHEDULE) {
         return format!("`{key}`: a schedule can be declared only in a settings file");
     }
-    match meant.filter(|meant| meant != key || !key.starts_with(RUN)) {
+    match meant.filter(|meant| meant != key || !is_of_commands(key)) {
         Some(meant) => format!("`{key}` is not a setting; did you mean `{meant}`?"),
         None => format!("`{key}` is not a setting; see docs/reference/settings.md"),
     }
@@ -259,15 +261,18 @@ fn read_file(
     collect(table.get_ref(), "", &mut entries);
     entries.order_by_key(|entry| entry.at.start);
     for FileEntry { key, text, at } in entries {
+        let command = key.split_once('.').filter(|(list, _)| COMMAND_LISTS.contains(list));
         let taken = match text {
-            Some(text) if key == RUN || key == RUN_TIMEOUT => take_run(&key, &text),
-            Some(text) if let Some(kind) = key.strip_prefix("run.") => {
-                check_kind(kind).and_then(|()| take_run(RUN, &format!("{kind}={}", *text)))
+            Some(text) if is_of_commands(&key) => take_run(&key, &text),
+            Some(text) if let Some((list, kind)) = command => {
+                check_kind(list, kind).and_then(|()| take_run(list, &format!("{kind}={}", *text)))
             }
-            None if key == RUN_TIMEOUT => Err(format!("{key} takes one value")),
-            None if key == RUN => Err(format!("{key} takes a list of KIND=COMMAND strings")),
-            None if let Some(kind) = key.strip_prefix("run.") => {
-                check_kind(kind).and(Err(format!("{key} takes one command, as a string")))
+            None if COMMAND_OPTIONS.contains(&&*key) => Err(format!("{key} takes one value")),
+            None if is_of_commands(&key) => {
+                Err(format!("{key} takes a list of KIND=COMMAND strings"))
+            }
+            None if let Some((list, kind)) = command => {
+                check_kind(list, kind).and(Err(format!("{key} takes one command, as a string")))
             }
             Some(text) if is_secret(&key) && *text != NONE => {
                 check_private(file).and_then(|()| set(config, &key, &text))
@@ -286,12 +291,18 @@ fn read_file(
     Ok(())
 }
 
-/// Rejects a setting that was written below `[run]`, where TOML makes it a key of that table.
-fn check_kind(kind: &str) -> Result<(), String> {
-    if kind == RUN_TIMEOUT || Setting::all().iter().any(|setting| setting.key() == kind) {
+fn is_of_commands(key: &str) -> bool {
+    COMMAND_LISTS.contains(&key) || COMMAND_OPTIONS.contains(&key)
+}
+
+/// Rejects a setting that was written below `[run]` or `[worker]`, where TOML makes it a key of that
+/// table.
+fn check_kind(list: &str, kind: &str) -> Result<(), String> {
+    if COMMAND_OPTIONS.contains(&kind) || Setting::all().iter().any(|setting| setting.key() == kind)
+    {
         return Err(format!(
-            "`{kind}` is a setting, so move it above [run]; for a job kind with this name, write \
-             run = [\"{kind}=COMMAND\"]"
+            "`{kind}` is a setting, so move it above [{list}]; for a job kind with this name, write \
+             {list} = [\"{kind}=COMMAND\"]"
         ));
     }
     if kind.contains('=') {
@@ -307,14 +318,14 @@ fn is_secret(key: &str) -> bool {
 fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<FileEntry>) {
     for (name, value) in table {
         let key = if of.is_empty() { name.get_ref().to_string() } else { format!("{of}.{name}") };
-        let is_run = key.split('.').next() == Some(RUN);
+        let is_run = key.split('.').next().is_some_and(|list| COMMAND_LISTS.contains(&list));
         let text = match value.get_ref() {
             DeValue::Table(table) if is_run => {
                 collect(table, &key, entries);
                 continue;
             }
             // A command may contain commas, so each one is an entry of its own.
-            DeValue::Array(commands) if key == RUN => {
+            DeValue::Array(commands) if COMMAND_LISTS.contains(&&*key) => {
                 entries.extend(commands.iter().map(|command| FileEntry {
                     key: key.clone(),
                     text: scalar(command).map(Zeroizing::new),

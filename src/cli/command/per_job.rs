@@ -1,40 +1,25 @@
-//! Runs a shell command as a job handler, for `meshwork node --run`.
+//! Starts a shell command for each attempt, for `meshwork node --run`.
 //!
 //! Each attempt runs in its own process group. Invariant: no process in that group outlives the attempt,
 //! however the attempt or the node ends. A process that leaves the group with `setsid` or `setpgid` is not
 //! killed, and cannot block the attempt from finishing.
 
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use futures_util::FutureExt;
 use meshwork_protocol::job::RESULT_BYTES_MAX;
-use meshwork_protocol::job::encoding::phrases::{COMMAND_STOPPED, HANDLER_TIMED_OUT_AFTER};
-use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
 
-use crate::cli::process_group::{self, Group};
-use crate::cli::run_settings::RunSettings;
-use crate::handlers::options::TIMEOUT_DEFAULT;
+use super::drain::{self, CommandDrain};
+use super::environment;
+use super::job::{self, CommandJob};
+use crate::cli::process_group::{Group, LINGER};
 use crate::prelude::*;
-use crate::{MeshBuilder, ShutdownReport};
-
-const TENANT_VARIABLE: &str = "JOB_TENANT";
-
-/// Returns the tenant of the job whose command has started this process, if there is one.
-pub(crate) fn running_tenant() -> Option<crate::Tenant> {
-    std::env::var(TENANT_VARIABLE).ok()?.parse().ok()
-}
-
-/// The environment variables that systemd sets for this service. A child process that inherited
-/// them would act as if it were the service.
-const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
 /// The exit status with which a command fails its job permanently. It is `EX_DATAERR` of
 /// `sysexits.h`.
@@ -46,87 +31,17 @@ const STDERR_BYTES: usize = 3 << 10;
 /// such as `tee` needs this time to forward the remaining output. A process left in the background
 /// delays the job by this much.
 const FORWARD_LIMIT: Duration = Duration::from_secs(5);
-/// How long output is still read after the process group was killed. A process that has left the
-/// group could otherwise keep the output open indefinitely.
-const LINGER: Duration = Duration::from_secs(1);
 /// The delay before a job is retried if its process could not be spawned.
 const SPAWN_BACKOFF: Duration = Duration::from_secs(5);
 
-/// The running commands of a node.
-pub(crate) struct ShellCommands {
-    drain: Arc<CommandDrain>,
-    /// The time between SIGTERM and SIGKILL.
-    grace: Duration,
-}
-
-/// The state that a node's shutdown shares with the attempts.
-#[derive(Default)]
-struct CommandDrain {
-    is_over: watch::Sender<bool>,
-    has_stopped_any: AtomicBool,
-}
-
-impl ShellCommands {
-    /// Registers one handler for each command.
-    pub(crate) fn register(node: MeshBuilder, run: &RunSettings) -> (MeshBuilder, Self) {
-        let grace = if run.commands.is_empty() { Duration::ZERO } else { node.config.cancel_grace };
-        let (drain, limit) = (Arc::<CommandDrain>::default(), run.timeout);
-        let node = run.commands.iter().fold(node, |node, run| {
-            let (command, drain) = (run.command.clone(), drain.clone());
-            let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
-            // The handler enforces the timeout itself. A timeout enforced by the node would drop
-            // the attempt and lose the captured stderr.
-            let mut options = JobOptions::new();
-            options.is_self_timed = true;
-            node.job_named(run.kind.as_str(), handler, options)
-        });
-        (node, Self { drain, grace })
-    }
-
-    /// Shuts the node down. Commands that still run after `limit` get SIGTERM, and are killed when the
-    /// grace period ends.
-    pub(crate) async fn drain(&self, mesh: &Mesh, limit: Duration) -> ShutdownReport {
-        let mut shutdown = std::pin::pin!(mesh.shutdown(limit + self.grace));
-        if let Ok(report) = timeout(limit, &mut shutdown).await {
-            return report;
-        }
-        self.drain.is_over.send_replace(true);
-        let mut report = shutdown.await;
-        report.finished &= !self.drain.has_stopped_any.load(Ordering::Relaxed);
-        report
-    }
-}
-
-/// A job whose arguments are arbitrary JSON.
-#[derive(Serialize, Deserialize)]
-struct CommandJob(Box<RawValue>);
-
-impl Job for CommandJob {
-    const NAME: &'static str = "command";
-    type Output = Box<RawValue>;
-}
-
 async fn spawn(command: &str, cx: &JobContext) -> io::Result<Group> {
-    let mut shell = process_group::shell(command);
-    shell.env_remove("MESHWORK_KEYS");
-    for name in SYSTEMD_VARIABLES {
-        shell.env_remove(name);
-    }
-    shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let tick = cx.tick().and_then(|tick| jiff::Timestamp::try_from(tick).ok());
-    shell
-        .env("JOB_ID", cx.id().to_string())
-        .env("JOB_KIND", cx.handler())
-        .env(TENANT_VARIABLE, cx.tenant().as_str())
-        .env("JOB_ATTEMPT", cx.attempt().to_string())
-        .env("JOB_FENCING_TOKEN", cx.fencing_token().to_string())
-        .env_remove("JOB_TICK")
-        .envs(tick.map(|tick| ("JOB_TICK", tick.strftime("%FT%TZ").to_string())))
-        .envs(cx.trace_context().map(|trace| ("TRACEPARENT", trace.traceparent())));
+    let mut shell = environment::shell(command, cx.handler());
+    environment::describe_job(&mut shell, cx);
     Group::spawn(shell).await
 }
 
-async fn attempt(
+/// Runs one attempt in a new process.
+pub(super) async fn attempt(
     command: Arc<str>,
     limit: Option<Duration>,
     drain: Arc<CommandDrain>,
@@ -147,26 +62,23 @@ async fn attempt(
     let (mut result, mut complaint) = (Vec::new(), Vec::new());
     let write = async move {
         // Ignore write errors, because a command may exit without reading its arguments.
-        let _ =
-            stdin.write_all((arguments.get().replace(['\n', '\r'], " ") + "\n").as_bytes()).await;
+        let _ = stdin.write_all(&job::line(arguments.get())).await;
     };
     let read = async {
         tokio::try_join!(read_result(stdout, &mut result), read_tail(stderr, &mut complaint))
             .map(drop)
     };
-    let limit = cx.0.job.spec.overrides.timeout.or(limit).unwrap_or(TIMEOUT_DEFAULT);
+    let limit = job::timeout(&cx, limit);
     match supervise(&mut group, write, read, limit, &drain, &cx).await? {
         CommandEnd::Exited(status) => outcome(status, result, &complaint),
         CommandEnd::TimedOut => {
-            let error = format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}");
-            Err(JobError::retry(with_stderr(error, &complaint)))
+            Err(JobError::retry(with_stderr(job::timed_out(limit), &complaint)))
         }
         // Run the job again whatever the exit status, because a script may exit with 0 on SIGTERM
         // although its work is unfinished.
-        CommandEnd::Drained => Err(JobError::not_started(
-            Duration::ZERO,
-            with_stderr(format!("{COMMAND_STOPPED}because its node shut down"), &complaint),
-        )),
+        CommandEnd::Drained => {
+            Err(JobError::not_started(Duration::ZERO, with_stderr(drain::stopped(), &complaint)))
+        }
     }
 }
 
@@ -188,7 +100,7 @@ async fn supervise(
     cx: &JobContext,
 ) -> Result<CommandEnd, JobError> {
     let (mut write, mut read) = (Box::pin(write.fuse()), std::pin::pin!(read));
-    let (mut expiry, mut is_over) = (std::pin::pin!(sleep(limit)), drain.is_over.subscribe());
+    let mut expiry = std::pin::pin!(sleep(limit));
     let (mut has_read, mut is_cancelled, mut is_drained) = (false, false, false);
     let status = loop {
         tokio::select! {
@@ -199,9 +111,8 @@ async fn supervise(
                 is_cancelled = true;
                 group.terminate();
             }
-            _ = is_over.wait_for(|is_over| *is_over), if !is_cancelled && !is_drained => {
+            () = drain.interruption(), if !is_cancelled && !is_drained => {
                 is_drained = true;
-                drain.has_stopped_any.store(true, Ordering::Relaxed);
                 group.terminate();
             }
             () = &mut write => {}

@@ -1,0 +1,133 @@
+//! One process of a worker command, and the pipes that lead to it.
+//!
+//! Jobs and replies use the file descriptors 3 and 4. Whatever the worker, its libraries or its children
+//! do with the standard streams, they therefore cannot take a job or corrupt a reply.
+
+use std::io;
+use std::process::ExitStatus;
+
+use actix_rt::time::timeout;
+use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, unfold};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::process::{ChildStderr, ChildStdin};
+
+use super::messages::{self, Ready};
+use crate::cli::command::environment;
+use crate::cli::process_group::{self, Group, LINGER, WORKER_REDIRECTION};
+use crate::cli::run_settings::RunSpec;
+use crate::node::control::ndjson::{self, LINE_BYTES_MAX};
+
+/// Why a worker cannot be used any more.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WorkerError {
+    #[error("the worker exited ({0}); its output is in the node's log")]
+    Exited(ExitStatus),
+    #[error("the worker wrote an invalid line: {0}")]
+    InvalidLine(String),
+    #[error(
+        "the worker wrote a line of more than {LINE_BYTES_MAX} bytes; store large results elsewhere and \
+         return a reference"
+    )]
+    LongLine,
+    #[error("failed to run the worker: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// A running worker. Dropping it kills its process group.
+pub(super) struct Worker {
+    group: Group,
+    input: ChildStdin,
+    /// The bytes that [`receive`](Self::receive) has yet to write to `input`.
+    unsent: Vec<u8>,
+    /// A stream keeps a partly read line if a read is cancelled.
+    lines: BoxStream<'static, io::Result<Vec<u8>>>,
+    is_cancellable: bool,
+}
+
+impl Worker {
+    /// Starts a worker. Also returns the pipe that has its stdout and stderr.
+    pub(super) async fn spawn(run: &RunSpec, index: u16) -> io::Result<(Self, ChildStderr)> {
+        let redirection = WORKER_REDIRECTION.ok_or(io::ErrorKind::Unsupported)?;
+        let mut shell =
+            environment::shell(&format!("{redirection} {}", run.command), run.kind.as_str());
+        environment::describe_worker(&mut shell, index);
+        let mut group = Group::spawn(shell).await?;
+        let (input, replies, log) = group.take_pipes().expect("they are piped");
+        let lines = unfold(BufReader::new(replies), |mut replies| async move {
+            let mut line = Vec::new();
+            let read = ndjson::read_line(&mut replies, &mut line).await.transpose()?;
+            Some((read.map(|()| line), replies))
+        });
+        let lines = lines.fuse().boxed();
+        Ok((Self { group, input, unsent: Vec::new(), lines, is_cancellable: false }, log))
+    }
+
+    /// Waits until the worker reports that it is ready. This is cancel safe.
+    pub(super) async fn ready(&mut self) -> Result<(), WorkerError> {
+        let ready = Ready::decode(&self.receive().await?).map_err(WorkerError::InvalidLine)?;
+        self.is_cancellable = ready.cancellable;
+        Ok(())
+    }
+
+    /// Queues a line for the worker.
+    pub(super) fn send(&mut self, line: &[u8]) {
+        self.unsent.extend_from_slice(line);
+    }
+
+    /// Notifies the worker that its job is cancelled, if it has asked for such lines.
+    pub(super) fn cancel(&mut self, id: &str) {
+        if self.is_cancellable {
+            self.send(&messages::cancel_line(id));
+        }
+    }
+
+    /// Writes the queued lines while it waits for the worker's next line. This is cancel safe.
+    pub(super) async fn receive(&mut self) -> Result<String, WorkerError> {
+        let line = loop {
+            tokio::select! {
+                biased;
+                // Ignore write errors, because the exit status that follows explains them.
+                Ok(sent) = self.input.write(&self.unsent), if !self.unsent.is_empty() => {
+                    self.unsent.drain(..sent);
+                }
+                line = self.lines.next() => break line,
+                // The worker may have replied before it exited, and a child may keep the pipe open.
+                _ = self.group.wait() => {
+                    self.group.kill();
+                    break timeout(LINGER, self.lines.next()).await.ok().flatten();
+                }
+            }
+        };
+        match line {
+            Some(Ok(line)) => String::from_utf8(line)
+                .map_err(|_| WorkerError::InvalidLine("it is not UTF-8".into())),
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(WorkerError::LongLine)
+            }
+            Some(Err(error)) => Err(error.into()),
+            None => Err(WorkerError::Exited(self.group.wait().await?)),
+        }
+    }
+
+    /// Kills the worker. Returns `false` if it has certainly not read its last line.
+    pub(super) fn kill(mut self) -> bool {
+        self.group.kill();
+        // A streaming parser may leave the line break unread.
+        self.unsent.len() as u64 + process_group::unread_bytes(&self.input) <= 1
+    }
+
+    /// Closes the input of an idle worker, and waits until it has exited.
+    pub(super) async fn close(mut self) {
+        drop(self.input);
+        _ = self.group.wait().await;
+    }
+
+    /// Closes the input of a busy worker, sends SIGTERM, and waits until its whole group has exited.
+    pub(super) async fn terminate(mut self) {
+        drop(self.input);
+        self.group.terminate();
+        _ = self.group.wait().await;
+        self.group.wait_for_all().await;
+    }
+}
