@@ -1,8 +1,10 @@
-//! Measures how fast the `meshwork` binary accepts jobs over HTTP and from files, on SQLite.
+//! Measures how fast the `meshwork` binary accepts jobs over HTTP and from files, and runs them in
+//! Python workers, on SQLite.
 //!
-//! Run with `cargo bench --bench intake [-- --against=BINARY --json]`. `--against` takes the
+//! Run with `cargo bench --bench intake [-- WORKLOAD .. --against=BINARY --json]`. `--against` takes the
 //! absolute path of another build, such as one with other compiler settings, and the two builds run
-//! alternately. Each figure, including the ratio, is the median of its rounds. No job runs.
+//! alternately. Each figure, including the ratio, is the median of its rounds. Only the `python`
+//! workloads run jobs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -22,18 +24,33 @@ const REQUESTS_PER_CLIENT: usize = 250;
 const IMPORTED_JOBS: usize = 50_000;
 const NOTE: &str = "Bitte an der Hintertür abgeben und zweimal läuten";
 
-/// A workload, which returns the jobs accepted per second. Its arguments are the command that runs
+/// A workload, which returns jobs per second. Its arguments are a function that returns a command for
 /// the binary, and the working folder.
-type Workload = fn(Command, &Path) -> f64;
+type Workload = fn(Binary, &Path) -> f64;
+type Binary<'a> = &'a dyn Fn() -> Command;
 
-const WORKLOADS: [(&str, Workload); 3] =
-    [("http", http), ("json_lines", json_lines), ("utf16_csv", utf16_csv)];
+const WORKLOADS: [(&str, Workload); 6] = [
+    ("http", http),
+    ("json_lines", json_lines),
+    ("utf16_csv", utf16_csv),
+    ("python_1", |binary, folder| {
+        python(binary, folder, 40_000, ["--worker-count=1", "--slots=1"])
+    }),
+    ("python_2", |binary, folder| {
+        python(binary, folder, 40_000, ["--worker-count=2", "--slots=2"])
+    }),
+    // With fewer workers than slots, each job waits for the commit of its own start.
+    ("python_capped", |binary, folder| {
+        python(binary, folder, 5_000, ["--worker-count=1", "--slots=2"])
+    }),
+];
 
 fn job(order: usize) -> String {
     json!({ "handler": "ship", "arguments": { "order": order, "note": NOTE } }).to_string()
 }
 
-fn http(mut binary: Command, _: &Path) -> f64 {
+fn http(binary: Binary, _: &Path) -> f64 {
+    let mut binary = binary();
     binary.args(["node", "--db=jobs.db", "--socket=node.sock", "--http=127.0.0.1:0"]);
     let mut node = Process::spawn(binary.stdout(Stdio::piped()).stderr(Stdio::null()));
     let mut lines = BufReader::new(node.stdout.take().expect("a pipe")).lines();
@@ -65,16 +82,16 @@ fn post_jobs(address: &str, token: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-fn json_lines(mut binary: Command, folder: &Path) -> f64 {
+fn json_lines(binary: Binary, folder: &Path) -> f64 {
     let text: String = (0..IMPORTED_JOBS).map(|order| job(order) + "\n").collect();
-    import(binary.arg("enqueue"), folder, text.as_bytes())
+    import(binary().arg("enqueue"), folder, text.as_bytes())
 }
 
-fn utf16_csv(mut binary: Command, folder: &Path) -> f64 {
+fn utf16_csv(binary: Binary, folder: &Path) -> f64 {
     let mut text = String::from("\u{feff}order,note\r\n");
     text.extend((0..IMPORTED_JOBS).map(|order| format!("{order},{NOTE}\r\n")));
     let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    import(binary.args(["enqueue", "ship"]), folder, &bytes)
+    import(binary().args(["enqueue", "ship"]), folder, &bytes)
 }
 
 fn import(enqueue: &mut Command, folder: &Path, file: &[u8]) -> f64 {
@@ -84,9 +101,28 @@ fn import(enqueue: &mut Command, folder: &Path, file: &[u8]) -> f64 {
     IMPORTED_JOBS as f64 / began.elapsed().as_secs_f64()
 }
 
-fn succeed(command: &mut Command) {
+/// Runs a backlog through the manual's example worker. The time includes the node's start and exit.
+fn python(binary: Binary, folder: &Path, jobs: usize, flags: [&str; 2]) -> f64 {
+    let job = json!({ "handler": "count", "arguments": { "text": "" }, "max_attempts": 1 });
+    import(binary().arg("enqueue"), folder, format!("{job}\n").repeat(jobs).as_bytes());
+    std::fs::write(folder.join("worker.py"), include_str!("../examples/worker.py"))
+        .expect("the file is written");
+    let mut node = binary();
+    node.env("PATH", std::env::var_os("PATH").expect("a PATH"));
+    node.args(["node", "--db=jobs.db", "--worker=count=python3 worker.py", "--until-idle"])
+        .args(flags);
+    let began = Instant::now();
+    succeed(&mut node);
+    let rate = jobs as f64 / began.elapsed().as_secs_f64();
+    assert_eq!(succeed(binary().args(["dead", "--db=jobs.db", "--json"])), b"", "no job fails");
+    rate
+}
+
+/// Runs a command, and returns its stdout.
+fn succeed(command: &mut Command) -> Vec<u8> {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
 }
 
 fn run(workload: Workload, path: &Path) -> f64 {
@@ -97,19 +133,29 @@ fn run(workload: Workload, path: &Path) -> f64 {
         command
     };
     succeed(binary().args(["migrate", "--db=jobs.db"]));
-    workload(binary(), folder.path())
+    workload(&binary, folder.path())
 }
 
 fn main() -> anyhow::Result<()> {
     let mut binaries = vec![program::meshwork_path().to_owned()];
+    let mut chosen = Vec::new();
     for argument in std::env::args().skip(1).filter(|it| it != "--bench" && it != "--json") {
-        let Some(path) = argument.strip_prefix("--against=") else {
-            anyhow::bail!("unknown argument `{argument}`; use --against=BINARY or --json");
-        };
-        binaries.push(path.into());
+        if let Some(path) = argument.strip_prefix("--against=") {
+            binaries.push(path.into());
+        } else if let Some(workload) = WORKLOADS.iter().find(|(name, _)| *name == argument) {
+            chosen.push(*workload);
+        } else {
+            let names = WORKLOADS.map(|(name, _)| name).join(", ");
+            anyhow::bail!(
+                "unknown argument `{argument}`; use --against=BINARY, --json or any of {names}"
+            );
+        }
+    }
+    if chosen.is_empty() {
+        chosen.extend(WORKLOADS);
     }
     let mut all = Map::new();
-    for (name, workload) in WORKLOADS {
+    for (name, workload) in chosen {
         let (mut figures, mut rates) = (Figures::default(), vec![0.0; binaries.len()]);
         for round in 0..ROUNDS {
             // A run may slow down the next one, so rotate the order of the binaries in each round.
