@@ -54,6 +54,7 @@ impl Handles<Remember> for Memory {
 
 async fn order(Order(marker): Order, cx: FlowContext) -> Result<(), JobError> {
     cx.compensate("refund", Refund(marker.clone())).await?;
+    cx.compensate("elsewhere", Enqueue::new(&Refund(marker.clone())).tenant("billing")).await?;
     let marker = cx.call("echo", Echo(marker)).await?;
     cx.step("write", async move |step| step.emit(&marker).await.map(|()| marker.clone())).await?;
     cx.sleep("wait", HOUR).await
@@ -178,7 +179,7 @@ async fn erasure_leaves_nothing_of_its_tenant_and_runs_no_compensation() {
         let (acme, zeta) = (populate(&mesh, "acme").await, populate(&mesh, "zeta").await);
         let erased = mesh.erase_tenant(&acme).await.unwrap();
         assert_eq!(mesh.search(&jobs_of(&acme, false), None, 9).await.unwrap().jobs, []);
-        assert!(erased.jobs <= 6 && erased.actors <= 1 && erased.schedules <= 1, "{erased:?}");
+        assert!(erased.jobs <= 5 && erased.actors <= 1 && erased.schedules <= 1, "{erased:?}");
         assert_eq!(REFUNDS.load(Ordering::SeqCst), 0);
         assert_eq!((mesh.erasures().await, mesh.limits().await), (Ok(vec![]), Ok(vec![])));
         if let Some(dump) = database.dump() {

@@ -39,7 +39,7 @@ impl Admin<'_> {
         erasure::decode(&self.state(erasure::key()).await?)
     }
 
-    /// Stops the tenant's jobs from starting, and records that it has to be erased.
+    /// Records that the tenant has to be erased.
     pub async fn begin_erasure(self, tenant: &Tenant) -> Result<(), EraseError> {
         erasure::check(tenant)?;
         let leases = self.store.call(Leases).await?;
@@ -52,7 +52,6 @@ impl Admin<'_> {
         if others.len() >= ERASURES_MAX && !others.contains_key(tenant) {
             return Err(EraseError::TooMany);
         }
-        self.store.call(erasure::block(tenant, true)).await?;
         let request = fastrand::u32(..);
         Ok(self.edit_erasures(&|all| _ = all.insert(tenant.clone(), request)).await?)
     }
@@ -74,16 +73,22 @@ impl Admin<'_> {
     /// Runs one pass, and ends the erasure if that finds nothing. Returns whether it has ended.
     pub async fn erase_once(self, tenant: &Tenant, erased: &mut Erased) -> StoreResult<bool> {
         let Some(request) = self.erasures().await?.swap_remove(tenant) else { return Ok(true) };
+        // Each pass sets the limit, because an operator may have changed it.
+        let has_blocked = self.store.call(erasure::block(tenant, true)).await?;
         let mut pass = Pass { admin: self, tenant, erased, has_found: false };
         // Jobs come before actors, because a running message can still write its actor's state.
         pass.schedules().await?;
         pass.jobs().await?;
         pass.actors().await?;
-        if pass.has_found {
+        let is_wanted = pass.is_wanted().await?;
+        if is_wanted && pass.has_found {
             return Ok(false);
         }
-        if pass.is_wanted().await? {
+        // Another process may have ended the erasure just before this pass set the limit.
+        if is_wanted || has_blocked {
             self.store.call(erasure::block(tenant, false)).await?;
+        }
+        if is_wanted {
             self.edit_erasures(&|all| all.retain(|of, it| (of, *it) != (tenant, request))).await?;
         }
         Ok(!pass.is_wanted().await?)
@@ -147,6 +152,8 @@ impl Pass<'_> {
             let unfinished: Vec<JobId> =
                 jobs().filter(|job| !job.state.is_final()).map(|job| job.id).collect();
             if !unfinished.is_empty() {
+                // The limit would not stop a compensation that names another tenant.
+                self.admin.drop_compensations(unfinished.clone()).await?;
                 self.admin.apply(BulkAction::Cancel, unfinished).await?;
             }
             if !hits.is_empty() {

@@ -2,12 +2,11 @@
 //!
 //! Each method sends one bounded [`Scan`] at a time, so other requests reach the store in between.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{
@@ -56,25 +55,14 @@ impl<'a> Admin<'a> {
         page.cut_short = page.next.is_some() && hits.len() < max;
         let queued: Vec<_> = hits.iter().map(|(_, hit)| (&hit.summary, Some(&hit.queue))).collect();
         let mut waits = self.waits(&queued).await?;
-        let mut progress = self.progress(&hits).await?;
-        page.jobs =
-            self.with_options(hits.into_iter().map(|(_, hit)| hit.into()).collect()).await?;
-        for job in &mut page.jobs {
-            job.waits_for = waits.remove(&job.id).unwrap_or_default();
-            job.progress = progress.remove(&job.id);
-        }
+        let found = |(_, mut hit): (_, Hit)| {
+            let (waits_for, progress) = (waits.remove(&hit.summary.id), hit.progress.take());
+            let mut job = FoundJob::from(hit);
+            (job.waits_for, job.progress) = (waits_for.unwrap_or_default(), progress);
+            job
+        };
+        page.jobs = self.with_options(hits.into_iter().map(found).collect()).await?;
         Ok(page)
-    }
-
-    /// Reads the progress of the unfinished jobs among `hits`.
-    async fn progress(
-        self,
-        hits: &[(IndexPosition, Hit)],
-    ) -> StoreResult<HashMap<JobId, Progress>> {
-        let jobs = hits.iter().map(|(_, hit)| &hit.summary);
-        let jobs: Vec<_> = jobs.filter(|job| !job.state.is_final()).map(|job| job.id).collect();
-        let rows = if jobs.is_empty() { Vec::new() } else { self.lookup(jobs).await? };
-        Ok(rows.into_iter().filter_map(|row| Some((row.id, row.progress?))).collect())
     }
 
     /// Reads `jobs` as a search lists them. Unknown jobs are omitted.

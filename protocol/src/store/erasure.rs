@@ -1,8 +1,8 @@
 //! The record of the tenants that are being erased.
 //!
-//! An erasure first gives its tenant a mesh-wide concurrency limit of 0. None of its jobs starts from
-//! then on, so cancelling a flow runs no compensation. The erasure then deletes the tenant's data in
-//! passes, until a pass finds nothing. Any process may run passes, also at the same time.
+//! An erasure deletes its tenant's data in passes, until a pass finds nothing. Any process may run
+//! passes, also at the same time. Meanwhile the tenant has a mesh-wide concurrency limit of 0, so that
+//! none of its jobs starts, not even a compensation that a running flow registers at the last moment.
 //!
 //! Invariant: data is deleted only if the record named its tenant after that data had been read. So a
 //! slow process cannot delete what was written after another has finished the erasure.

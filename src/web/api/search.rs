@@ -13,7 +13,8 @@ const LISTED_MAX: usize = 500;
 const LOOKED_UP_MAX: usize = 100;
 
 pub(super) async fn list(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
-    let filter = filter::read(&query, page.access.redaction())?;
+    let mut filter = filter::read(&query, page.access.redaction())?;
+    filter.newest_first = query.flag("newest_first")?;
     let max = query.number("limit", 1..=LISTED_MAX)?.unwrap_or(LISTED_DEFAULT);
     let cursor = query.text("cursor")?;
     let _admitted = page.admit_searcher()?;

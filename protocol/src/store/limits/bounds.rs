@@ -13,9 +13,12 @@ pub const UNPARK_MAX: usize = CLAIM_MAX;
 /// because some may lack a permit. Those behind them wait for a later claim, or for a token.
 pub const RESUMING_SKIPPED_MAX: usize = 16;
 
-/// The number of times that a claim looks in vain for a tenant's held flows. The next claim
+/// A search for held flows gives up after it has visited this many tenants in vain. The next search
 /// continues with the following tenant.
-pub const RESUMING_VISITS_MAX: usize = 32;
+pub const RESUMING_VISITS_MAX: usize = 16;
+
+/// The maximum number of priorities at which one claim searches for held flows.
+pub const RESUMING_LEVELS_MAX: usize = 8;
 
 /// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
 /// example because they were cancelled.

@@ -28,6 +28,7 @@ use meshwork_protocol::store::{Describe, FoundJob, JobStatus, ReadHorizon, Readi
 use tokio_postgres::Row;
 
 use super::jobs::{SUMMARY, summary, summary_columns};
+use crate::store::postgres::jobs::lookup::progress;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, saturated, text, uuid};
@@ -63,7 +64,7 @@ macro_rules! hit_columns {
             (SELECT n.id FROM meshwork.nodes n WHERE n.seq = ", failed_on!(), "),
             CASE WHEN ", $has_preview, "
                 THEN decode(replace(left(j.arguments, 200), chr(92), repeat(chr(92), 2)), 'escape') END,
-            CASE WHEN s.state = {SCHEDULED} THEN s.error END"
+            CASE WHEN s.state = {SCHEDULED} THEN s.error END, s.progress"
         )
     };
 }
@@ -82,7 +83,7 @@ macro_rules! scan {
                     SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
-                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin,
+                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin, s.progress,
                         CASE WHEN $26 IS NOT NULL THEN j.metadata END AS metadata,
                         CASE WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
@@ -315,6 +316,7 @@ fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
         failed_on: row.try_get::<_, Option<&str>>(rest + 3)?.map(NodeId::new).transpose()?,
         preview: row.try_get::<_, Option<&[u8]>>(rest + 4)?.map(preview),
         waiting: Suspension::reason(JobState::Scheduled, row.try_get(rest + 5)?).map(String::from),
+        progress: progress(row, rest + 6)?,
     })
 }
 

@@ -164,6 +164,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         }
         "DELETE_BYTES_MAX" => &store::bounds::DELETE_BYTES_MAX,
         "PROMOTE_MAX" => &store::bounds::PROMOTE_MAX,
+        "RESUMING_LEVELS_MAX" => &limits::bounds::RESUMING_LEVELS_MAX,
         "RESUMING_SKIPPED_MAX" => &limits::bounds::RESUMING_SKIPPED_MAX,
         "RESUMING_VISITS_MAX" => &limits::bounds::RESUMING_VISITS_MAX,
         "RIVALS_MAX" => &limits::bounds::RIVALS_MAX,

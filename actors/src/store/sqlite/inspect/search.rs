@@ -24,7 +24,7 @@ use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::due::is_invalid_row;
 use crate::store::sqlite::jobs::duplicates::or_holder;
-use crate::store::sqlite::jobs::lookup::state;
+use crate::store::sqlite::jobs::lookup::{progress, state};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 /// The possible values of the `due_by` column, highest first. The last value marks a parked job.
@@ -121,7 +121,7 @@ pub(crate) const BODY: &str = "
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
             SELECT n.id FROM attempt_errors e CROSS JOIN nodes n ON n.seq = e.node
             WHERE e.seq = s.seq ORDER BY e.token DESC LIMIT 1
-        ), j.arguments, s.unique_key, j.metadata
+        ), j.arguments, s.unique_key, j.metadata, s.progress
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
 const STEPS_AFTER: &str =
@@ -179,6 +179,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
         failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
         preview: has_preview.then(|| preview(arguments)),
         waiting: Suspension::reason(state(row, 4)?, text(row, 12)?).map(String::from),
+        progress: progress(row, 20)?,
     })
 }
 

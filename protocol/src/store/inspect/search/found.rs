@@ -38,6 +38,8 @@ pub struct Hit {
     pub preview: Option<String>,
     /// See [`Suspension`](crate::job::encoding::Suspension).
     pub waiting: Option<String>,
+    /// The handler's latest report.
+    pub progress: Option<Progress>,
 }
 
 /// Returns the beginning of a job's arguments, truncated at a character boundary.
@@ -75,7 +77,7 @@ pub struct FoundJob {
     /// fills this in.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<WaitReason>,
-    /// The latest progress of an unfinished job. Only a search fills this in.
+    /// The handler's latest report of its progress. Only a search fills this in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
     /// The number of attempts started since the job was accepted or last retried by an operator.
@@ -121,7 +123,7 @@ impl FoundJob {
 
 impl From<Hit> for FoundJob {
     fn from(
-        Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting }: Hit,
+        Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting, .. }: Hit,
     ) -> Self {
         let status = JobStatus::of(job.state, readiness);
         let halted = job.is_halted();

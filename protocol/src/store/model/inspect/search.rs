@@ -49,6 +49,7 @@ impl TableRow {
             failed_on: self.errors.last().map(|(error, _)| error.node.clone()),
             preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
             waiting: Suspension::reason(self.state, self.error.as_deref()).map(String::from),
+            progress: self.progress.clone(),
         }
     }
 

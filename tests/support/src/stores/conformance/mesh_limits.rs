@@ -381,6 +381,22 @@ pub(super) async fn held_flows_share_claims_by_priority_and_take_turns_by_tenant
     assert!(claimed.iter().all(|job| job.permit != Permit::Scarce), "no flow waits for a permit");
 }
 
+pub(super) async fn held_flows_of_two_tenants_take_turns_at_one_permit(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let target = LimitTarget::key("k");
+    set_limit(&t, target, Some(at_once(1).rate(4, 3_600 * SECOND))).await;
+    for (n, tenant) in [(1, "acme"), (2, "acme"), (3, "zeta"), (4, "zeta")] {
+        store(&t, [with_key(of_tenant(n, tenant), "k")]).await;
+        suspend(&t, &run(&t, &a, 9).await).await;
+    }
+    t.clock.advance(SECOND);
+    for n in [1, 3, 2, 4] {
+        let flows = run(&t, &a, 9).await;
+        assert_eq!(numbers(&flows), [n]);
+        suspend(&t, &flows).await;
+    }
+}
+
 pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {

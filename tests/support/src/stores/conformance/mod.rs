@@ -410,6 +410,7 @@ cases! {
         rate_limit_counts_the_start_and_retries_of_a_flow_but_not_its_wakes,
         flow_resumes_past_the_backlog_of_an_empty_token_bucket,
         flow_that_resumes_under_a_rate_still_needs_a_permit,
+        held_flows_of_two_tenants_take_turns_at_one_permit,
         held_flows_share_claims_by_priority_and_take_turns_by_tenant,
         refunded_rate_limit_token_goes_to_a_waiting_job,
         tenant_at_its_limit_does_not_block_other_tenants_that_use_the_same_limit_key,

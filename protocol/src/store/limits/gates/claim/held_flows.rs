@@ -5,15 +5,20 @@ use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::job::queue::HandlerQueue;
 use crate::sort::OrderBy;
-use crate::store::limits::bounds::{RESUMING_SKIPPED_MAX, RESUMING_VISITS_MAX};
+use crate::store::limits::bounds::{
+    RESUMING_LEVELS_MAX, RESUMING_SKIPPED_MAX, RESUMING_VISITS_MAX,
+};
 use crate::store::limits::gates::resuming::ResumingFlow;
 
 impl<S: GatedJobs> GatedClaim<'_, S> {
     /// Takes jobs and held flows, down to the lowest priority that has resuming flows. `filter` is
     /// the request's own.
     pub(super) fn fill_with_flows(&mut self, filter: &ClaimFilter) -> Result<(), S::Error> {
-        let (mut below, mut visits_left) = (i32::MAX, RESUMING_VISITS_MAX);
-        while self.taken.len() < self.max && visits_left > 0 {
+        let mut below = i32::MAX;
+        for _ in 0..RESUMING_LEVELS_MAX {
+            if self.taken.len() == self.max {
+                break;
+            }
             let mut lanes = self.store.resuming_lanes(below)?;
             lanes.retain(|(lane, _)| !filter.skips_lane(lane));
             let Some(priority) = lanes.iter().map(|(_, highest)| *highest).max() else { break };
@@ -23,24 +28,25 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             self.fill(below + 1, self.max)?;
             for most in [self.taken.len().midpoint(self.max), self.max] {
                 self.fill(below, most)?;
-                self.take_held(filter, &lanes, priority, &mut visits_left)?;
+                self.take_held(filter, &lanes, priority)?;
             }
         }
         Ok(())
     }
 
     /// Visits the tenants in turn. Each gets one flow in the first round, and twice as many in each
-    /// further one. A visit that takes nothing uses up one of `visits_left`.
+    /// further one. The next call begins after the tenant that got the last flow, or after the last one
+    /// visited if this call has given up.
     fn take_held(
         &mut self,
         filter: &ClaimFilter,
         lanes: &[HandlerQueue],
         priority: i16,
-        visits_left: &mut usize,
     ) -> Result<(), S::Error> {
-        let mut last = self.store.replace_resumed(None);
+        let mut served = self.store.replace_resumed(None);
+        let (mut last, mut visits_left) = (served.clone(), RESUMING_VISITS_MAX);
         let (mut quota, mut goes_on) = (1, last.is_some());
-        while self.taken.len() < self.max && *visits_left > 0 {
+        while self.taken.len() < self.max && visits_left > 0 {
             let flows = self.next_flows(lanes, priority, last.as_ref(), quota)?;
             last = flows.first().map(|flow| flow.job.tenant.clone());
             if last.is_none() {
@@ -56,10 +62,13 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                     self.take_if_held(&flow)?;
                 }
             }
-            goes_on |= self.taken.len() > before;
-            *visits_left -= usize::from(self.taken.len() == before);
+            if self.taken.len() > before {
+                (served, goes_on) = (last.clone(), true);
+            } else {
+                visits_left -= 1;
+            }
         }
-        self.store.replace_resumed(last);
+        self.store.replace_resumed(if visits_left == 0 { last } else { served });
         Ok(())
     }
 

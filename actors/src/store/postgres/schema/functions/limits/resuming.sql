@@ -74,6 +74,8 @@ DECLARE
     place tid;
     taken record;
     used text[] := '{}';
+    -- The names of the last flow that was not held. The following flows mostly have the same.
+    refused text[] COLLATE "C";
 BEGIN
     chosen := '{}';
     IF me.limit_scopes & {KEYLESS_LIMITS} > 0 AND gating.held IS NULL THEN
@@ -89,12 +91,16 @@ BEGIN
             AND (request -> 'skipped' ?| ARRAY[of_tenant, l.name || ' ' || of_tenant]) IS NOT TRUE
         ORDER BY s.due_ms, s.seq
     LOOP
+        CONTINUE WHEN refused = ARRAY[flow.limit_key, flow.queue, flow.handler::text];
         -- The room of a gate that this claim has locked accounts for the jobs that it has taken since.
         SELECT array_agg(g), bool_and(m.is_full IS NOT TRUE) AND bool_or(g.interval_us IS NOT NULL AND (m.room = 0 OR gating.rooms -> g.label = '0'))
         INTO gates, is_held
         FROM meshwork.names_of(me.limit_scopes, flow.limit_key, of_tenant, flow.queue, flow.handler) v, meshwork.gate_of(v.scope, v.name) g,
             meshwork.measure(g, gating.held, gating.pending, me.steady_ms) m;
-        CONTINUE WHEN is_held IS NOT TRUE;
+        IF is_held IS NOT TRUE THEN
+            refused := ARRAY[flow.limit_key, flow.queue, flow.handler::text];
+            CONTINUE;
+        END IF;
         SELECT s.ctid INTO place FROM meshwork.job_states s WHERE s.id = flow.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED;
         CONTINUE WHEN NOT FOUND;
         taken := meshwork.take_permits(me, gates, used, gating);
@@ -111,12 +117,15 @@ BEGIN
 END $$;
 
 -- Claims held flows of one priority until the claim has `most` jobs. It visits the tenants in turn. Each gets one flow in the
--- first round, and twice as many in each further one. A visit that takes nothing uses up one of `visits_left`.
+-- first round, and twice as many in each further one. The next call begins after the tenant that got the last flow, or after the
+-- last one visited if this call has given up.
 CREATE OR REPLACE FUNCTION meshwork.claim_held(
-    me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim, INOUT visits_left integer
+    me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    last text := claim.cursors ->> 'resumed';
+    served text := claim.cursors ->> 'resumed';
+    last text := served;
+    visits_left integer := {RESUMING_VISITS_MAX};
     goes_on boolean := last IS NOT NULL;
     quota integer := 1;
     count integer := cardinality(claim.jobs);
@@ -142,9 +151,10 @@ BEGIN
         claim.has_enough := claim.has_enough OR claim.bytes >= {CLAIM_BYTES_MAX};
         claim.jobs := claim.jobs || meshwork.claim_locked(me, first_stamp + count, fitting.chosen, (request -> 'start')::integer - count, request);
         count := cardinality(claim.jobs);
+        served := last;
         goes_on := true;
     END LOOP;
-    claim.cursors := jsonb_strip_nulls(claim.cursors || jsonb_build_object('resumed', last));
+    claim.cursors := jsonb_strip_nulls(claim.cursors || jsonb_build_object('resumed', CASE WHEN visits_left = 0 THEN last ELSE served END));
 END $$;
 
 -- Claims jobs and held flows, down to the lowest priority that has resuming flows.
@@ -152,19 +162,16 @@ CREATE OR REPLACE FUNCTION meshwork.claim_with_flows(me meshwork.caller, request
 LANGUAGE plpgsql AS $$
 DECLARE
     level integer := 32768;
-    visits_left integer := {RESUMING_VISITS_MAX};
     part integer;
-    step record;
 BEGIN
-    WHILE cardinality(claim.jobs) < most AND visits_left > 0 LOOP
+    FOR nth IN 1..{RESUMING_LEVELS_MAX} LOOP
+        EXIT WHEN cardinality(claim.jobs) >= most;
         level := meshwork.resuming_level((claim.search).lanes, level);
         EXIT WHEN level IS NULL;
         claim := meshwork.claim_down_to(me, request, first_stamp, NULL, level + 1, most, claim);
         FOREACH part IN ARRAY ARRAY[(cardinality(claim.jobs) + most) / 2, most] LOOP
             claim := meshwork.claim_down_to(me, request, first_stamp, NULL, level, part, claim);
-            step := meshwork.claim_held(me, request, first_stamp, level, most, claim, visits_left);
-            claim := step.claim;
-            visits_left := step.visits_left;
+            claim := meshwork.claim_held(me, request, first_stamp, level, most, claim);
         END LOOP;
     END LOOP;
 END $$;
