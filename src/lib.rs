@@ -169,6 +169,8 @@ mod manual {
     struct OperatingMonitoring;
     #[doc = include_str!("../docs/operating/nodes.md")]
     struct OperatingNodes;
+    #[doc = include_str!("../docs/operating/payloads.md")]
+    struct OperatingPayloads;
     #[doc = include_str!("../docs/operating/stores.md")]
     struct OperatingStores;
     #[doc = include_str!("../docs/operating/upgrading.md")]

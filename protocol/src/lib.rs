@@ -38,6 +38,7 @@ pub mod options;
 pub mod output;
 pub mod overview;
 pub mod passes;
+pub mod payload;
 pub mod redaction;
 pub mod relay;
 pub mod report;

@@ -7,7 +7,8 @@ use meshwork_actors::runtime::guard::{drop_guarded, guarded};
 use meshwork_protocol::durable::Codec;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::job::fields::Whole;
-use serde_json::value::{RawValue, to_raw_value};
+use meshwork_protocol::payload::to_raw_json;
+use serde_json::value::RawValue;
 
 use super::actor::DurableActor;
 
@@ -57,7 +58,7 @@ impl<A: DurableActor> Codec for CodecOf<A> {
             .and_then(|it| it.0.as_ref())
             .ok_or("it has another type")?;
         let encode =
-            || to_raw_value(state).and_then(|json| check_options(state, json.get()).map(|()| json));
+            || to_raw_json(state).and_then(|json| check_options(state, json.get()).map(|()| json));
         guarded(encode)?.map_err(|error| error.to_string())
     }
 }

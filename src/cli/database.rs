@@ -12,6 +12,7 @@ use meshwork_actors::store::postgres::{PASSWORD_VARIABLE, is_connection_string};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::output;
+use crate::encryption::{PayloadKeys, read_payload_key_file};
 use crate::stores::{PostgresOptions, SqliteOptions};
 use crate::{Client, Store};
 
@@ -20,6 +21,10 @@ const VARIABLE: &str = "MESHWORK_STORE";
 /// The environment variable for the setting `password_file`, which applies to both commands and
 /// nodes.
 const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
+/// The environment variable for the setting `payload_key_file`, which applies to both commands and
+/// nodes.
+const PAYLOAD_KEY_FILE_VARIABLE: &str = "MESHWORK_PAYLOAD_KEY_FILE";
+
 /// The default SQLite file of nodes and commands.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";
 
@@ -34,6 +39,47 @@ pub(crate) enum Database {
     Sqlite(PathBuf),
     /// A PostgreSQL database.
     Postgres(Box<PostgresOptions>),
+}
+
+/// The flag of the commands that write or show payloads.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct PayloadKeyArgs {
+    /// File with the keys that encrypt payloads, as on the nodes [default: the value of
+    /// MESHWORK_PAYLOAD_KEY_FILE if set, otherwise none]
+    #[arg(long, global = true, value_name = "FILE")]
+    payload_key_file: Option<PathBuf>,
+}
+
+impl PayloadKeyArgs {
+    /// Combines the flag with `--db`.
+    pub(crate) fn on<'a>(&'a self, db: Option<&'a Database>) -> DatabaseFlags<'a> {
+        DatabaseFlags { db, payload_key_file: self.payload_key_file.as_deref() }
+    }
+}
+
+/// The flags with which a command opens its database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DatabaseFlags<'a> {
+    db: Option<&'a Database>,
+    payload_key_file: Option<&'a Path>,
+}
+
+impl<'a> From<Option<&'a Database>> for DatabaseFlags<'a> {
+    fn from(db: Option<&'a Database>) -> Self {
+        Self { db, payload_key_file: None }
+    }
+}
+
+impl DatabaseFlags<'_> {
+    /// Reads the key file that the flag names, or else the one that the environment names.
+    fn payload_keys(self) -> Result<Option<PayloadKeys>, String> {
+        let (source, file) = match self.payload_key_file {
+            Some(file) => ("--payload-key-file", Some(file.into())),
+            None => (PAYLOAD_KEY_FILE_VARIABLE, std::env::var_os(PAYLOAD_KEY_FILE_VARIABLE)),
+        };
+        let keys = file.filter(|file| file != "none").map(read_payload_key_file).transpose();
+        keys.map_err(|error| error.to_string().replacen("payload_key_file", source, 1))
+    }
 }
 
 /// Whether opening a database may create it or upgrade its tables.
@@ -154,6 +200,14 @@ impl Database {
 
     /// Opens the database without a node.
     pub(crate) async fn open(&self, make: AutoMigrate) -> Result<Client, String> {
+        self.open_with(make, None).await
+    }
+
+    async fn open_with(
+        &self,
+        make: AutoMigrate,
+        keys: Option<PayloadKeys>,
+    ) -> Result<Client, String> {
         let upgrade = make == AutoMigrate::Yes;
         let store = match self {
             Self::Sqlite(path) if !upgrade && !path.exists() => {
@@ -171,34 +225,36 @@ impl Database {
                 Store::postgres_with(options)
             }
         };
-        Client::open(store, upgrade).await.map_err(|e| format!("--db: {e}"))
+        Client::open(Store(store.0, keys), upgrade).await.map_err(|e| format!("--db: {e}"))
     }
 }
 
 /// Opens the command's database, runs `work` on it, and closes it.
 ///
-/// Errors are printed. The exit status is then 1, or 2 if `MESHWORK_STORE` is invalid.
-pub(crate) fn with_admin<F>(flag: Option<&Database>, work: F) -> ExitCode
+/// Errors are printed. The exit status is then 1, or 2 if `MESHWORK_STORE` or the key file is
+/// invalid.
+pub(crate) fn with_admin<'a, F>(flags: impl Into<DatabaseFlags<'a>>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(Admin<'_>) -> Fallible<ExitCode>,
 {
-    with_client(flag, async move |client| work(Admin::new(client.store(), None)).await)
+    with_client(flags.into(), async move |client| work(Admin::new(client.store(), None)).await)
 }
 
 /// Does the same as [`with_admin`] for a command that needs the whole client.
-pub(crate) fn with_client<F>(flag: Option<&Database>, work: F) -> ExitCode
+pub(crate) fn with_client<F>(flags: DatabaseFlags<'_>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(&Client) -> Fallible<ExitCode>,
 {
-    let database = match Database::named(flag) {
-        Ok(database) => database.unwrap_or_default(),
+    let named = Database::named(flags.db).and_then(|it| Ok((it, flags.payload_keys()?)));
+    let (database, keys) = match named {
+        Ok((database, keys)) => (database.unwrap_or_default(), keys),
         Err(error) => {
             output::err(&format!("error: {error}"));
             return ExitCode::from(2);
         }
     };
     let done = System::new().block_on(async {
-        let client = database.open(AutoMigrate::No).await?;
+        let client = database.open_with(AutoMigrate::No, keys).await?;
         let done = work(&client).await.map_err(|e| e.to_string());
         // No request is still in flight here, unless a signal interrupted the work.
         client.close().await;
@@ -208,7 +264,7 @@ where
         // Errors name `--db`. Name the environment variable instead if the database came from
         // there.
         let error = match error.strip_prefix("--db: ") {
-            Some(rest) if flag.is_none() && std::env::var_os(VARIABLE).is_some() => {
+            Some(rest) if flags.db.is_none() && std::env::var_os(VARIABLE).is_some() => {
                 format!("{VARIABLE}: {rest}")
             }
             _ => error,

@@ -12,6 +12,7 @@ use crate::cli::run_settings::RunSettings;
 use crate::cli::{settings, text};
 use crate::node::control::protocol::{ControlRequest, ControlResponse, Reloaded};
 use crate::setup::ConfigError;
+use crate::setup::config::keys;
 use crate::setup::config::schedules::ScheduleSetting;
 use crate::{Mesh, MeshBuilder};
 
@@ -46,7 +47,7 @@ impl Reloader {
         builder: &MeshBuilder,
         run: &RunSettings,
     ) -> Result<Self, ConfigError> {
-        let started_with = values(&(run.to_toml() + &builder.to_toml()?));
+        let started_with = settings_of(builder, run)?;
         Ok(Self { args: args.clone(), started_with, one_at_a_time: Mutex::default() })
     }
 
@@ -71,7 +72,7 @@ impl Reloader {
 
     async fn apply(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
         let (builder, run) = self.args.configure()?;
-        let (before, now) = (&self.started_with, values(&(run.to_toml() + &builder.to_toml()?)));
+        let (before, now) = (&self.started_with, settings_of(&builder, &run)?);
         let keyring = builder.keyring()?;
         // Refuse to drop all encryption keys at once, because a file can appear to have no keys
         // while an editor is writing it.
@@ -93,6 +94,18 @@ impl Reloader {
             changed.filter(|key| !RELOADED.contains(&key.as_str())).collect_ordered();
         Ok(Reloaded { keys, need_restart })
     }
+}
+
+/// Returns a node's settings as key-value pairs. They include the ids in `payload_key_file`, so that
+/// a change of its contents is reported as needing a restart.
+fn settings_of(
+    builder: &MeshBuilder,
+    run: &RunSettings,
+) -> Result<Vec<(String, String)>, ConfigError> {
+    let mut settings = values(&(run.to_toml() + &builder.to_toml()?));
+    let keys = keys::payload_keys(&builder.config)?;
+    settings.extend(keys.map(|keys| ("payload_key_file".into(), keys.to_string())));
+    Ok(settings)
 }
 
 /// Parses the output of `MeshBuilder::to_toml` into key-value pairs.

@@ -65,7 +65,7 @@ impl ClientConnection {
                 () = opened.closed() => return,
             };
             let (store, notices) = match started {
-                Ok(started) => started,
+                Ok((handle, notices)) => (handle.encrypted(store.1.as_ref()), notices),
                 Err(error) => return drop(opened.send(Err(error))),
             };
             let (live, route) = ClientLive::start(&store, &name, notices.is_some());

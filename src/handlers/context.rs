@@ -15,8 +15,10 @@ use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, RESULT_BYTES_MAX};
+use meshwork_protocol::payload;
 use meshwork_protocol::store::StoreError;
 
+use super::encrypted::without_arguments;
 use super::enqueuer::Enqueuer;
 use super::error::JobError;
 use super::late::LateData;
@@ -327,7 +329,8 @@ impl JobContext {
     /// Returns [`StoreError::Unusable`] if this is a test context that has no node.
     #[doc(alias = "dependencies")]
     pub fn prerequisites(&self) -> Result<Prerequisites, StoreError> {
-        Ok(Prerequisites::new(self.placer()?.prerequisites.clone(), self.id()))
+        let store = self.placer()?.prerequisites.clone();
+        Ok(Prerequisites::new(store, self.id(), self.0.steps.clone()))
     }
 
     pub(crate) fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
@@ -466,9 +469,14 @@ impl<T: Send + Sync + 'static> FromAttempt for Data<T> {
 /// Deserializes the arguments of an attempt's job.
 ///
 /// # Errors
-/// Returns [`AttemptEnd::BadArguments`] if they cannot be deserialized as `J`.
+/// Returns [`AttemptEnd::BadArguments`] if they cannot be deserialized as `J`, unless they are
+/// encrypted.
 pub(crate) fn arguments<J: Job>(attempt: &Attempt) -> Result<J, AttemptEnd> {
-    decode_whole(&attempt.job.spec.arguments).map_err(|e| AttemptEnd::BadArguments(e.to_string()))
+    decode_whole(&attempt.job.spec.arguments).map_err(|error| undecoded(attempt, &error))
+}
+
+fn undecoded(attempt: &Attempt, error: &serde_json::Error) -> AttemptEnd {
+    without_arguments(attempt).unwrap_or_else(|| AttemptEnd::BadArguments(error.to_string()))
 }
 
 /// Converts a handler's return value into the attempt's outcome.
@@ -493,7 +501,7 @@ pub(crate) fn checked_end_of<J: Job>(
 }
 
 fn encode(output: &impl serde::Serialize) -> AttemptEnd {
-    match serde_json::to_string(output) {
+    match payload::to_json(output) {
         Ok(json) if json.len() <= RESULT_BYTES_MAX => AttemptEnd::Succeeded(Arc::from(json)),
         Ok(json) => AttemptEnd::Permanent(format!(
             "the job's result is {} bytes as JSON, but the limit is {RESULT_BYTES_MAX}; store large results elsewhere and return a reference",

@@ -30,6 +30,8 @@ pub(crate) struct Enqueuer {
     /// The PostgreSQL schema of the store.
     #[cfg(feature = "postgres-no-provider")]
     pub(crate) schema: Arc<str>,
+    #[cfg(feature = "postgres-no-provider")]
+    pub(crate) payload_keys: Option<meshwork_protocol::payload::PayloadKeys>,
 }
 
 impl Enqueuer {
@@ -71,7 +73,7 @@ impl Enqueuer {
         client: &tokio_postgres::Client,
         batch: Batch,
     ) -> Result<Tickets, EnqueueError> {
-        let place = |request| self.place(request);
+        let place = |request| self.place_encrypted(request);
         meshwork_actors::store::postgres::insert_batch(client, &self.schema, batch, place).await
     }
 
@@ -84,7 +86,7 @@ impl Enqueuer {
     ) -> Result<Ticket<J>, EnqueueError> {
         let request = job.into_untyped()?;
         let is_chosen = request.has_chosen_id();
-        let (affinity, spec) = self.place(request);
+        let (affinity, spec) = self.place_encrypted(request);
         // If another job holds the unique key, this returns that job's id.
         let id = meshwork_actors::store::postgres::insert(
             client,
@@ -95,6 +97,17 @@ impl Enqueuer {
         )
         .await?;
         Ok(Ticket::of_request(spec.id, id))
+    }
+
+    /// Like [`place`](Self::place), for a job that does not pass through the node's store handle.
+    #[cfg(feature = "postgres-no-provider")]
+    fn place_encrypted(
+        &self,
+        request: UntypedEnqueue,
+    ) -> (meshwork_protocol::id::NodeId, meshwork_protocol::job::JobSpec) {
+        let (affinity, mut job) = self.place(request);
+        self.payload_keys.iter().for_each(|keys| keys.encrypt_job(&mut job));
+        (affinity, job)
     }
 
     /// Converts a request into its affinity and its job, for insertion in a transaction.

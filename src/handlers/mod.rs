@@ -39,6 +39,7 @@ pub(crate) mod blocking;
 mod children;
 pub(crate) mod chunk;
 pub(crate) mod context;
+pub(crate) mod encrypted;
 pub(crate) mod enqueuer;
 pub(crate) mod error;
 pub(crate) mod hook;

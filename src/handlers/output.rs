@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use meshwork_actors::output::appender::Appender;
 use meshwork_protocol::output::writer::OutputWriter;
+use meshwork_protocol::payload::to_raw_json;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::jobs::output::ReadOutput;
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
 use super::step_scope::StepScope;
@@ -86,7 +87,7 @@ impl Emitter {
     /// # Errors
     /// Fails like [`JobContext::emit`].
     pub async fn emit<T: Serialize + ?Sized>(&self, item: &T) -> Result<(), JobError> {
-        if let Some(flushed) = self.append(to_raw_value(item))? {
+        if let Some(flushed) = self.append(to_raw_json(item))? {
             _ = flushed.await;
         }
         self.check()
@@ -100,7 +101,7 @@ impl Emitter {
     /// # Panics
     /// Panics if it has to wait in async code.
     pub fn emit_blocking<T: Serialize + ?Sized>(&self, item: &T) -> Result<(), JobError> {
-        if let Some(flushed) = self.append(to_raw_value(item))? {
+        if let Some(flushed) = self.append(to_raw_json(item))? {
             _ = flushed.blocking_recv();
         }
         self.check()

@@ -2,11 +2,14 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::jobs::steps::Steps;
 use meshwork_actors::store::messages::StoreRecipient;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{ReadPrerequisites, StoreError};
 use serde::de::DeserializeOwned;
@@ -28,6 +31,7 @@ pub struct Prerequisites {
     read: VecDeque<EndedJob>,
     /// The start of the next page, or `None` after the last page.
     from: Option<u32>,
+    attempt: Arc<Steps>,
 }
 
 /// A finished dependency of the current job, yielded by [`Prerequisites`].
@@ -39,8 +43,12 @@ pub struct EndedJob {
 }
 
 impl Prerequisites {
-    pub(crate) fn new(store: StoreRecipient<ReadPrerequisites>, job: JobId) -> Self {
-        Self { store, job, read: VecDeque::new(), from: Some(0) }
+    pub(crate) fn new(
+        store: StoreRecipient<ReadPrerequisites>,
+        job: JobId,
+        attempt: Arc<Steps>,
+    ) -> Self {
+        Self { store, job, read: VecDeque::new(), from: Some(0), attempt }
     }
 
     /// Returns the next dependency, or `None` after the last one.
@@ -54,6 +62,13 @@ impl Prerequisites {
         {
             let (job, max) = (self.job, PREREQUISITES_PAGE_MAX);
             let page = self.store.call(ReadPrerequisites { job, from, max }).await?;
+            for row in &page.jobs {
+                if let Some(Recorded::Succeeded(result)) = &row.recorded
+                    && let Some(locked) = Locked::find(result)
+                {
+                    return Err(self.attempt.locked.get_or_init(|| locked).clone().into());
+                }
+            }
             let ended = |row: meshwork_protocol::store::JobRow| {
                 Some(EndedJob { id: row.id, recorded: row.recorded? })
             };

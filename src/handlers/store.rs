@@ -10,6 +10,7 @@ use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::{Continue, Continued, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
@@ -92,6 +93,9 @@ impl StepStore {
                         known.request(job.spec.id),
                     )
                     .await?;
+                    let mut results =
+                        changes.flow.steps.iter().filter_map(|it| it.result.as_deref());
+                    results.try_for_each(Locked::check)?;
                     if known.update(job.token, changes) {
                         break;
                     }

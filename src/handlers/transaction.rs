@@ -12,8 +12,10 @@ use meshwork_actors::jobs::runner::Attempt;
 use meshwork_actors::store::postgres::{JobTransaction, Transactions};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::job::encoding::phrases::COMMIT_FAILED;
+use meshwork_protocol::payload::PayloadKind;
 use tokio_postgres::Client;
 
+use super::encrypted::for_transaction;
 use super::not_started::not_started;
 
 /// A handler argument that provides an open transaction on the node's PostgreSQL database.
@@ -98,6 +100,7 @@ async fn run_in(
     let retry = |error| AttemptEnd::Retry { error, after: None };
     let transaction = Arc::new(transaction);
     let extensions = attempt.extensions.with(PgTransaction(transaction.clone()));
+    let stored = for_transaction(&attempt, PayloadKind::Result);
     let end = handler(Attempt { extensions, ..attempt }).await;
     if Arc::strong_count(&transaction) > 1 {
         // Yield, so that tasks which the handler has aborted drop their clones of the transaction.
@@ -105,7 +108,7 @@ async fn run_in(
     }
     match (end, Arc::into_inner(transaction)) {
         (AttemptEnd::Succeeded(result), Some(transaction)) => {
-            match transaction.commit(&result).await {
+            match transaction.commit(&stored(&result)).await {
                 Ok(()) => AttemptEnd::Recorded(result),
                 Err(error) => retry(format!("{COMMIT_FAILED}{error}")),
             }

@@ -30,8 +30,10 @@ use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
+use meshwork_protocol::payload;
 use serde::{Deserialize, Serialize};
 
+use crate::handlers::encrypted::without_arguments;
 use crate::handlers::error::JobError;
 use crate::handlers::not_started::not_started;
 use crate::handlers::options::JobOptions;
@@ -236,7 +238,7 @@ impl RegisterJob for PassRegistry {
                 Err(error) => AttemptEnd::BadArguments(error.to_string()),
                 Ok(job) => match handler(job, &call) {
                     Err(error) => error.into_end(),
-                    Ok(output) => match serde_json::to_string(&output) {
+                    Ok(output) => match payload::to_json(&output) {
                         Ok(json) => AttemptEnd::Succeeded(Arc::from(json)),
                         Err(error) => AttemptEnd::Permanent(format!(
                             "failed to serialize the job's result{AS_JSON}{error}"
@@ -272,6 +274,9 @@ impl HandlerRunner for WorkerRunner {
         let (client, closure) = (self.client.clone(), self.closure);
         let limit = self.options.limit(&attempt.job.spec);
         Box::pin(async move {
+            if let Some(end) = without_arguments(&attempt) {
+                return end;
+            }
             let arguments = AttemptHeader::of(&attempt).with(&attempt.job.spec.arguments);
             let mut pass = Pass::new(closure, arguments).attempts(1);
             if let Some(limit) = limit {

@@ -52,7 +52,7 @@ impl Template {
 
 /// Returns the job of a stored template.
 pub(super) fn decode(json: &str) -> Result<UntypedEnqueue, String> {
-    read(json)?.into_request().map_err(|error| error.to_string())
+    read(json)?.into_stored_request().map_err(|error| error.to_string())
 }
 
 /// Returns the job options of a stored template, or empty options if it is unreadable.

@@ -12,6 +12,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions, UrlError};
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::store::CrashRule;
 #[cfg(feature = "postgres-no-provider")]
 use meshwork_protocol::store::StoreError;
@@ -37,7 +38,7 @@ use crate::stores::overlay::overlay;
 #[doc(alias = "database")]
 #[doc(alias = "backend")]
 #[derive(Clone)]
-pub struct Store(pub(crate) StoreKind);
+pub struct Store(pub(crate) StoreKind, pub(crate) Option<PayloadKeys>);
 
 /// Shows the path or the URL, without its password.
 impl std::fmt::Debug for Store {
@@ -158,10 +159,36 @@ impl StoreSettings {
 }
 
 impl Store {
+    fn of(kind: StoreKind) -> Self {
+        Self(kind, None)
+    }
+
+    /// Encrypts arguments, results, steps, signals, output and actors' states with `keys`, for each
+    /// node and [`Client`](crate::Client) that is given this store.
+    ///
+    /// Earlier plain payloads remain readable. Names, keys, errors, progress and metadata are not
+    /// encrypted. A node without the key leaves encrypted jobs to other nodes.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # #[cfg(feature = "sqlite")]
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use meshwork::{Client, Store, encryption::read_payload_key_file};
+    ///
+    /// let store = Store::sqlite("jobs.db").encrypted(read_payload_key_file("payload.key")?);
+    /// let client = Client::connect(store).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn encrypted(self, keys: PayloadKeys) -> Self {
+        Self(self.0, Some(keys))
+    }
+
     /// Keeps jobs in this node's memory, so they are lost when the process exits. Use it for tests
     /// and for jobs that need no durability.
     pub fn memory() -> Self {
-        Self(StoreKind::Memory(CrashRule::default()))
+        Self::of(StoreKind::Memory(CrashRule::default()))
     }
 
     pub(crate) fn is_memory(&self) -> bool {
@@ -179,7 +206,7 @@ impl Store {
     /// Keeps jobs in a SQLite file, like [`sqlite`](Self::sqlite), with the given options.
     #[cfg(feature = "sqlite")]
     pub fn sqlite_with(path: impl Into<PathBuf>, options: SqliteOptions) -> Self {
-        Self(StoreKind::Sqlite {
+        Self::of(StoreKind::Sqlite {
             path: path.into(),
             options: Box::new(options),
             shared_file: false,
@@ -205,7 +232,11 @@ impl Store {
     /// ```
     #[cfg(feature = "sqlite")]
     pub fn shared_file(path: impl Into<PathBuf>) -> Self {
-        Self(StoreKind::Sqlite { path: path.into(), options: Box::default(), shared_file: true })
+        Self::of(StoreKind::Sqlite {
+            path: path.into(),
+            options: Box::default(),
+            shared_file: true,
+        })
     }
 
     /// Keeps jobs in a PostgreSQL database, which nodes on many machines can share.
@@ -228,7 +259,7 @@ impl Store {
     /// options.
     #[cfg(feature = "postgres-no-provider")]
     pub fn postgres_with(options: PostgresOptions) -> Self {
-        Self(StoreKind::Postgres(Box::new(options)))
+        Self::of(StoreKind::Postgres(Box::new(options)))
     }
 
     /// Returns the store's path or URL without a password, or `None` for a store that the
@@ -275,6 +306,6 @@ impl Store {
     /// This is for meshwork's own tests, which start a store actor of `meshwork-actors`.
     #[doc(hidden)]
     pub fn shared(handle: StoreHandle) -> Self {
-        Self(StoreKind::Shared(handle))
+        Self::of(StoreKind::Shared(handle))
     }
 }

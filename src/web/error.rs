@@ -53,7 +53,10 @@ impl ApiError {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
-        Self::unavailable(error.to_string())
+        match error {
+            StoreError::Encrypted(reason) => Self::forbidden(reason),
+            error => Self::unavailable(error.to_string()),
+        }
     }
 }
 

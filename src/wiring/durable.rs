@@ -101,6 +101,7 @@ impl DurableWiring {
             identity: w.reads("ActorHost", &shared.identity),
             metrics: w.writes("ActorHost", &shared.metrics),
             registered,
+            payload_keys: shared.payload_keys.clone(),
         };
         let (owner, random) = (shared.identity.owner(), fastrand::u64(..));
         running.push(unstarted.host.start(&arbiters.work, deaths, move |_| {

@@ -313,7 +313,11 @@ impl JobWiring {
             let table = w.reads("StealListener", &shared.table);
             let Setup { steal, stealing, .. } = setup;
             let (limit, recipients) = (machines.rate_limit, recipients.listener);
-            move |_| StealListener::new(endpoint, table, steal, limit, stealing, recipients)
+            let is_encrypted = shared.payload_keys.is_some();
+            move |_| {
+                StealListener::new(endpoint, table, steal, limit, stealing, recipients)
+                    .encrypted(is_encrypted)
+            }
         }));
         let lease_keeper = unstarted.lease_keeper.start(control, deaths, {
             let setup = lease_keeper::Setup {

@@ -206,6 +206,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
         connector: links.connector(),
         live: live.clone(),
+        payload_keys: store.payload_keys.clone(),
     };
     let transmit = links.datagrams(unstarted.membership.socket.addr().recipient());
     let steals = parts.setup.stealing;
@@ -280,6 +281,8 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         registered: parts.setup.registered.clone(),
         #[cfg(feature = "postgres-no-provider")]
         schema: parts.schema,
+        #[cfg(feature = "postgres-no-provider")]
+        payload_keys: store.payload_keys.clone(),
     };
     // Add the handlers' extensions before any actor starts, because handlers may run before `start`
     // returns.

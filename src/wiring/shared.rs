@@ -11,6 +11,7 @@ use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::transport::linker::Linker;
 use meshwork_actors::transport::links::Connector;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::transport::keyring::Keyring;
 
 #[derive(Clone)]
@@ -24,4 +25,5 @@ pub(super) struct Shared {
     pub(super) ring: Arc<ArcSwap<HashRing>>,
     pub(super) connector: Arc<dyn Connector>,
     pub(super) live: Live,
+    pub(super) payload_keys: Option<PayloadKeys>,
 }

@@ -14,6 +14,7 @@ mod json_keys;
 mod metrics;
 mod node;
 mod passes;
+mod payloads;
 mod reference;
 mod restore;
 mod schedules;

@@ -25,6 +25,7 @@ advertise = "127.0.0.1:0"
 key_file = "none"
 keys = "none"
 # encryption: `require` if there is a key
+payload_key_file = "none"
 insecure = true
 seeds = ["127.0.0.1:1", "[::1]:1"]
 tags = ["role=db", "zone=eu"]

@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
-use meshwork_protocol::flow::notes::{Amendment, rewind_point};
+use meshwork_protocol::flow::notes::{Amendment, check_decrypted, rewind_point};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sort::OrderBy;
+use meshwork_protocol::store::flows::runs::StoredFlow;
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::limits::rules::excerpt;
 use meshwork_protocol::store::{CheckRetry, Describe, FoundJob, StoreError, StoreResult};
@@ -94,7 +95,7 @@ impl Admin<'_> {
         if let Some((_, refusal)) = self.store.call(CheckRetry { jobs: vec![job] }).await?.pop() {
             return refuse(refusal.to_string());
         }
-        let Some(notes) = amendment.request(job, &self.flow(job).await?) else {
+        let Some(notes) = amendment.request(job, &self.flow_with_notes(job).await?) else {
             return refuse(format!(
                 "it has no failed step of that name; see `meshwork jobs {job}`, or rewind it with --from"
             ));
@@ -106,6 +107,13 @@ impl Admin<'_> {
         Ok(())
     }
 
+    /// Reads a flow for a change that depends on its notes.
+    async fn flow_with_notes(self, job: JobId) -> Result<StoredFlow, StoreError> {
+        let flow = self.flow(job).await?;
+        check_decrypted(&flow.steps)?;
+        Ok(flow)
+    }
+
     /// Looks up a flow. An id that was deduplicated in the inbox resolves to the job that holds its
     /// unique key.
     async fn find_flow(self, job: JobId) -> Result<FoundJob, RewindError> {
@@ -114,7 +122,7 @@ impl Admin<'_> {
 
     async fn rewind_found(self, job: JobId, step: &str) -> Result<(), RewindError> {
         let no_step = || RewindError::NoSuchStep { job, step: step.into() };
-        let flow = self.flow(job).await?;
+        let flow = self.flow_with_notes(job).await?;
         let from = rewind_point(&flow.steps, step).ok_or_else(no_step)?;
         Err(match self.store.call(Rewind { job, run: flow.run, from }).await? {
             Rewound::Done => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::sort::CollectOrdered;
+use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{
     During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
@@ -120,7 +121,18 @@ impl<'a> Admin<'a> {
         {
             scan.from.seq = self.seq_after(during, &scan).await?;
         }
+        let searches_arguments = scan.query.arguments.is_some();
+        scan.has_previews |= searches_arguments;
         let mut scanned = self.store.call(scan).await?;
+        if let Some((_, hit)) =
+            scanned.hits.iter().find(|(_, hit)| searches_arguments && hit.is_encrypted())
+        {
+            return Err(StoreError::Encrypted(format!(
+                "cannot search in arguments, because those of job {} are encrypted; filter by \
+                 tenant, key or metadata instead",
+                hit.summary.id
+            )));
+        }
         scanned.hits.retain(|(_, hit)| walk.is_in_group(&hit.summary));
         if scanned.hits.iter().any(|(_, hit)| walk.is_late(&hit.summary, i64::MAX)) {
             let now_ms = self.store.call(ReadHorizon).await?.at_ms;

@@ -35,6 +35,7 @@ use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::sort::IntoSorted;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::nudge::Nudge;
@@ -105,6 +106,8 @@ pub struct Setup {
     pub metrics: Arc<Metrics>,
     /// The node's handlers, with the defaults of their jobs.
     pub registered: HandlerSet,
+    /// The keys of payloads.
+    pub payload_keys: Option<PayloadKeys>,
 }
 
 /// The actor that hosts the node's durable actors.
@@ -212,7 +215,8 @@ impl Carrier for ActorHost {
                     courier.do_send(Dispatch { to, service: ParcelService::Actors, payloads });
                 });
             }
-            Effect::Send(node, frame) => {
+            Effect::Send(node, mut frame) => {
+                self.setup.payload_keys.iter().for_each(|keys| frame.encrypt(keys));
                 self.payloads.entry(node).or_default().push(frame.encode());
             }
             Effect::Nudge(node, nudge) => self.nudges.push((node, nudge)),
@@ -296,7 +300,12 @@ impl Handler<Parcels> for ActorHost {
 
     fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
         let frames = payloads.iter().filter_map(|payload| HostFrame::decode(payload));
-        self.input_batched(frames.map(|frame| Input::Frame(from.clone(), frame)), ctx);
+        let keys = self.setup.payload_keys.clone();
+        let input = |mut frame: HostFrame| {
+            keys.iter().for_each(|keys| frame.decrypt(keys));
+            Input::Frame(from.clone(), frame)
+        };
+        self.input_batched(frames.map(input), ctx);
     }
 }
 

@@ -22,7 +22,7 @@ use meshwork_protocol::dispatch::steal::RateLimit;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::Sender;
-use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
+use meshwork_protocol::wire::stream::{Offer, OfferedJob, StealFrame, StreamError};
 use tokio::net::TcpListener;
 
 use crate::courier::inbound::Attach;
@@ -69,8 +69,18 @@ impl StealListener {
     ) -> Self {
         let listener = TcpListener::from_std(listener)
             .expect("failed to register the steal listener with the runtime");
-        let victim = Victim { table, limit: RefCell::new(limit), serves, recipients };
+        let victim =
+            Victim { table, limit: RefCell::new(limit), serves, is_encrypted: false, recipients };
         Self { port: Some((listener, endpoint, victim)) }
+    }
+
+    /// Sets whether the node encrypts payloads. It then offers only claims, and thieves read the
+    /// jobs from the store. A thief without the key could otherwise run a job and store its result
+    /// unencrypted.
+    #[must_use]
+    pub fn encrypted(mut self, is_encrypted: bool) -> Self {
+        self.port.iter_mut().for_each(|(.., victim)| victim.is_encrypted = is_encrypted);
+        self
     }
 }
 
@@ -92,6 +102,7 @@ struct Victim {
     table: Arc<ArcSwap<MemberTable>>,
     limit: RefCell<RateLimit>,
     serves: bool,
+    is_encrypted: bool,
     recipients: Recipients,
 }
 
@@ -110,9 +121,12 @@ impl Victim {
                         let max = if allowed { max as usize } else { 0 };
                         let surrender = Surrender { thief: owner(&thief), seq, max, load };
                         // A closed mailbox means that the node is stopping.
-                        let Ok(offer) = self.recipients.surrender.send(surrender).await else {
+                        let Ok(mut offer) = self.recipients.surrender.send(surrender).await else {
                             break;
                         };
+                        for job in offer.jobs.iter_mut().filter(|_| self.is_encrypted) {
+                            *job = OfferedJob::Named(job.claim());
+                        }
                         offer
                     } else {
                         empty_offer(seq)

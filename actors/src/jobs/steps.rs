@@ -8,6 +8,7 @@ use futures_util::future::{BoxFuture, Shared};
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Journal, OutsideAwaits};
 use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
@@ -35,6 +36,8 @@ pub struct Steps {
     pub lossy_result: OnceLock<serde_json::Error>,
     /// The job's output, if this attempt or an earlier one has emitted an output item.
     pub output: OnceLock<Arc<AttemptOutput>>,
+    /// Set if the handler has met a payload that this node cannot decrypt.
+    pub locked: OnceLock<Locked>,
     /// Set once the attempt has reported progress.
     pub has_reported: OnceLock<()>,
     /// Each thread that runs the handler of a job with a key holds a read lock. The attempt waits for

@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
 use meshwork_protocol::dispatch::placement::PREREQUISITES_MAX;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Overrides, RetryPolicy};
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
+use meshwork_protocol::payload::envelope::is_envelope;
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};
@@ -158,6 +160,28 @@ impl JobJson {
         request.checked_debounce()?;
         Ok(request)
     }
+
+    /// Like [`into_request`](Self::into_request), for a job from the database, whose arguments may
+    /// be encrypted.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `into_request`.
+    pub fn into_stored_request(mut self) -> Result<UntypedEnqueue, JsonError> {
+        let envelope = take_envelope(&mut self.arguments, ARGUMENT_BYTES_MAX);
+        let request = self.into_request()?;
+        Ok(UntypedEnqueue { arguments: envelope.unwrap_or(request.arguments), ..request })
+    }
+}
+
+/// Takes `payload` if it is the envelope of at most about `bytes_max` bytes. The checks of a new
+/// request would count its encrypted size, and respell it as a plain value.
+pub(super) fn take_envelope(
+    payload: &mut Option<Box<RawValue>>,
+    bytes_max: usize,
+) -> Option<Arc<str>> {
+    let envelope = payload.take_if(|it| is_envelope(it.get()) && it.get().len() <= 2 * bytes_max);
+    envelope.map(|it| it.get().into())
 }
 
 fn key(what: &'static str, key: Option<&str>) -> Result<Option<Arc<str>>, JsonError> {
@@ -174,13 +198,13 @@ fn refuse_nul(field: &str, text: Option<&str>) -> Result<(), JsonError> {
     Ok(())
 }
 
-/// Reads one job, or an array of jobs that are stored together.
+/// Reads one job from the database, or an array of jobs that are stored together.
 ///
 /// # Errors
 ///
 /// Returns the first validation error. For an array, the error includes the item's number.
 pub fn read_jobs(text: &[u8]) -> Result<Vec<UntypedEnqueue>, JsonError> {
-    let read = |text| JobJson::parse(text)?.into_request();
+    let read = |text| JobJson::parse(text)?.into_stored_request();
     let jobs = if text.trim_ascii_start().starts_with(b"[") {
         let items: Vec<&RawValue> = serde_json::from_slice(text)?;
         if items.len() > INSERTS_MAX {

@@ -5,6 +5,7 @@ use meshwork_protocol::bounds::KEY_BYTES_MAX;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
+use meshwork_protocol::payload::{self, PayloadKeys, PayloadKind};
 use meshwork_protocol::store::flows::signals::{
     PostSignal, Posted, Receiver, SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX,
 };
@@ -15,7 +16,9 @@ use serde_json::value::RawValue;
 
 use super::checks::checked_job;
 use super::enqueue::{EnqueueError, Job};
+use super::json::take_envelope;
 use crate::runtime::work::current_job;
+use crate::store::encrypted::random_salt;
 
 /// A typed event that a job can wait for, with `FlowContext::receive`.
 ///
@@ -142,7 +145,7 @@ impl SendSignal {
     ) -> Self {
         let request = to.and_then(|to| {
             let signal = SignalName::new(name).map_err(bad_name("signal name"))?;
-            let payload = serde_json::to_string(payload).map_err(|e| not_json(&e))?;
+            let payload = payload::to_json(payload).map_err(|e| not_json(&e))?;
             Ok(PostSignal {
                 to,
                 signal,
@@ -273,8 +276,10 @@ impl From<SignalJson> for SendSignal {
 pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
     let fields: IndexMap<String, IgnoredAny> = serde_json::from_slice(text).ok()?;
     fields.contains_key("signal").then(|| {
-        let json: SignalJson = serde_json::from_slice(text).map_err(|e| e.to_string())?;
-        SendSignal::from(json).into_post().map_err(|e| e.to_string())
+        let mut json: SignalJson = serde_json::from_slice(text).map_err(|e| e.to_string())?;
+        let envelope = take_envelope(&mut json.payload, SIGNAL_BYTES_MAX);
+        let post = SendSignal::from(json).into_post().map_err(|e| e.to_string())?;
+        Ok(PostSignal { payload: envelope.unwrap_or(post.payload), ..post })
     })
 }
 
@@ -287,6 +292,9 @@ pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
 pub struct SignalStatement {
     sql: String,
     parameter: String,
+    post: PostSignal,
+    /// Returns the parameter for a signal.
+    write: fn(&PostSignal) -> serde_json::Result<String>,
 }
 
 impl SignalStatement {
@@ -298,16 +306,17 @@ impl SignalStatement {
         #[derive(Serialize)]
         struct InboxSignal<'a> {
             #[serde(flatten)]
-            to: Receiver,
-            signal: SignalName,
+            to: &'a Receiver,
+            signal: &'a SignalName,
             id: &'a str,
             payload: &'a RawValue,
         }
 
-        let PostSignal { to, signal, id, payload, .. } = signal.into_post()?;
-        let payload = serde_json::from_str(&payload).map_err(|e| not_json(&e))?;
-        let row = InboxSignal { to, signal, id: &id, payload };
-        Self::new("INSERT INTO meshwork_inbox (job) VALUES (?1)".into(), &row)
+        Self::new("INSERT INTO meshwork_inbox (job) VALUES (?1)".into(), signal, |post| {
+            let PostSignal { to, signal, id, payload, .. } = post;
+            let payload = serde_json::from_str(payload)?;
+            serde_json::to_string(&InboxSignal { to, signal, id, payload })
+        })
     }
 
     /// Creates the statement for the PostgreSQL database of the nodes, whose schema is usually `meshwork`.
@@ -321,11 +330,26 @@ impl SignalStatement {
                 u(job uuid, signal text, payload text, id text, handler text, "unique" text, tenant text)"#,
             schema.replace('"', "\"\"")
         );
-        Self::new(sql, &signal.into_post()?)
+        Self::new(sql, signal, serde_json::to_string)
     }
 
-    fn new(sql: String, parameter: &impl Serialize) -> Result<Self, SignalError> {
-        Ok(Self { sql, parameter: serde_json::to_string(parameter).map_err(|e| not_json(&e))? })
+    fn new(
+        sql: String,
+        signal: SendSignal,
+        write: fn(&PostSignal) -> serde_json::Result<String>,
+    ) -> Result<Self, SignalError> {
+        let post = signal.into_post()?;
+        Ok(Self { sql, parameter: write(&post).map_err(|e| not_json(&e))?, post, write })
+    }
+
+    /// Encrypts the signal's payload with the [keys of the nodes](PayloadKeys).
+    #[must_use]
+    #[allow(clippy::missing_panics_doc, reason = "the statement has been written once")]
+    pub fn encrypted(self, keys: &PayloadKeys) -> Self {
+        let (tenant, plain) = (self.post.to.tenant(), self.post.payload.as_bytes());
+        let payload = keys.encrypt(PayloadKind::Signal, tenant, &random_salt(), plain).into();
+        let parameter = (self.write)(&PostSignal { payload, ..self.post.clone() });
+        Self { parameter: parameter.expect("an envelope is JSON"), ..self }
     }
 
     /// Returns the text of the statement, which contains no user data.

@@ -3,10 +3,12 @@
 use std::fmt;
 
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::limits::rules::excerpt;
 
 use super::batch::{Batch, Tickets};
+use super::enqueue::UntypedEnqueue;
 use super::enqueue::{Accepted, EnqueueError, Job, Ticket};
 use super::into_enqueue::IntoEnqueue;
 use super::json::{check_batch, write_job};
@@ -55,26 +57,37 @@ mod sealed {
     }
 }
 
-/// A statement's parameter: the jobs as JSON. Also holds the jobs' ids and the function that builds
-/// their tickets.
+/// A statement's parameter: the jobs as JSON. Also holds the jobs and the function that builds their
+/// tickets.
 struct JobsParameter<T> {
     json: String,
-    ids: Vec<JobId>,
+    jobs: Vec<UntypedEnqueue>,
     tickets: fn(Vec<Accepted>) -> T,
+}
+
+fn write_jobs(jobs: &[UntypedEnqueue]) -> Result<String, EnqueueError> {
+    let objects = jobs.iter().map(write_job).collect::<Result<Vec<_>, _>>()?.join(",");
+    Ok(if jobs.len() == 1 { objects } else { format!("[{objects}]") })
+}
+
+/// Encrypts jobs that have been written once, and returns their JSON.
+fn encrypt_jobs(jobs: &mut [UntypedEnqueue], keys: &PayloadKeys) -> String {
+    for job in &mut *jobs {
+        job.arguments = keys.encrypt_arguments(job.id, &job.tenant, &job.arguments);
+    }
+    write_jobs(jobs).expect("an envelope is JSON")
 }
 
 impl<T> JobsParameter<T> {
     fn new<J: Jobs<T>>(jobs: J) -> Result<Self, EnqueueError> {
         let jobs = jobs.into_batch().into_jobs()?;
         check_batch(&jobs)?;
-        let objects = jobs.iter().map(write_job).collect::<Result<Vec<_>, _>>()?.join(",");
-        let json = if jobs.len() == 1 { objects } else { format!("[{objects}]") };
-        Ok(Self { json, ids: jobs.iter().map(|job| job.id).collect(), tickets: J::tickets })
+        Ok(Self { json: write_jobs(&jobs)?, jobs, tickets: J::tickets })
     }
 
     /// Returns the tickets, given the id under which each job is stored.
     fn tickets(&self, stored: &[JobId]) -> T {
-        let accepted = self.ids.iter().zip(stored).map(|(&id, &stored)| {
+        let accepted = self.jobs.iter().map(|job| job.id).zip(stored).map(|(id, &stored)| {
             Accepted::of(
                 id,
                 if stored == id { Inserted::Unclaimed } else { Inserted::Another(stored) },
@@ -117,6 +130,13 @@ impl<T> SqliteStatement<T> {
         JobsParameter::new(jobs).map(Self)
     }
 
+    /// Encrypts the jobs' arguments with the [keys of the nodes](PayloadKeys).
+    #[must_use]
+    pub fn encrypted(mut self, keys: &PayloadKeys) -> Self {
+        self.0.json = encrypt_jobs(&mut self.0.jobs, keys);
+        self
+    }
+
     /// Returns the text of the statement, which has one parameter and returns no rows.
     pub fn sql(&self) -> &'static str {
         "INSERT INTO meshwork_inbox (job) VALUES (?1)"
@@ -134,7 +154,7 @@ impl<T> SqliteStatement<T> {
     /// another job turns out to hold the key, awaiting, reading or cancelling the ticket applies to
     /// that job.
     pub fn tickets(&self) -> T {
-        self.0.tickets(&self.0.ids)
+        self.0.tickets(&self.0.jobs.iter().map(|job| job.id).collect::<Vec<_>>())
     }
 }
 
@@ -180,6 +200,13 @@ impl<T> PostgresStatement<T> {
         Self { schema: schema.into(), ..self }
     }
 
+    /// Encrypts the jobs' arguments with the [keys of the nodes](PayloadKeys).
+    #[must_use]
+    pub fn encrypted(mut self, keys: &PayloadKeys) -> Self {
+        self.parameter.json = encrypt_jobs(&mut self.parameter.jobs, keys);
+        self
+    }
+
     /// Returns the text of the query, which has one parameter. Its result is one row with one text
     /// column, `ids`.
     pub fn sql(&self) -> String {
@@ -205,7 +232,7 @@ impl<T> PostgresStatement<T> {
     ///
     /// Returns an error if `ids` does not have one id for each job.
     pub fn tickets(&self, ids: &str) -> Result<T, UnexpectedIds> {
-        let expected = self.parameter.ids.len();
+        let expected = self.parameter.jobs.len();
         match ids.split_whitespace().map(str::parse).collect::<Result<Vec<JobId>, _>>() {
             Ok(stored) if stored.len() == expected => Ok(self.parameter.tickets(&stored)),
             _ => Err(UnexpectedIds { expected, found: excerpt(ids) }),

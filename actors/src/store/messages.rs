@@ -13,6 +13,7 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 use futures_util::FutureExt;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::payload::{PayloadKeys, Payloads};
 use meshwork_protocol::store::ReadIdentities;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::fair_queue::Account;
@@ -91,7 +92,7 @@ impl<R: Request> Message for Call<R> {
 }
 
 /// The address to which requests of type `R` are sent.
-pub struct StoreRecipient<R>(Box<dyn Destination>, PhantomData<fn(R)>);
+pub struct StoreRecipient<R>(pub(super) Box<dyn Destination>, PhantomData<fn(R)>);
 
 impl<R: StoreRequest> StoreRecipient<R> {
     /// Creates a recipient whose requests go to `actor` instead of directly to a store.
@@ -143,7 +144,7 @@ impl<R> fmt::Debug for StoreRecipient<R> {
 }
 
 /// The actor behind a [`StoreRecipient`].
-trait Destination: Send + Sync {
+pub(super) trait Destination: Send + Sync {
     fn call(&self, account: Option<Account>, request: AnyRequest) -> PendingReply;
 
     fn tell(&self, account: Option<Account>, request: AnyRequest);
@@ -203,7 +204,7 @@ impl<R: StoreRequest> Destination for Recipient<Call<R>> {
 pub struct Close;
 
 /// A request that can be sent through a [`StoreHandle`]. Every store request implements this.
-pub trait StoreRequest: Request + Send + Sized + 'static {
+pub trait StoreRequest: Payloads + Send + Sized + 'static {
     /// Returns the recipient for this type of request.
     fn recipient(store: &StoreHandle) -> &StoreRecipient<Self>;
 
@@ -215,6 +216,11 @@ pub trait StoreRequest: Request + Send + Sized + 'static {
     /// # Panics
     /// Panics if `request` has another type.
     fn from_any(request: AnyRequest) -> Self;
+}
+
+/// Replaces a recipient by one that stands in front of it.
+pub(super) trait WrapRecipient {
+    fn wrap<R: StoreRequest>(&self, recipient: &mut StoreRecipient<R>);
 }
 
 macro_rules! store_handle {
@@ -256,6 +262,9 @@ macro_rules! store_handle {
             pub $field: StoreRecipient<$request>,)*
             /// The recipient of [`Close`].
             pub close: Recipient<Close>,
+            /// The keys with which the recipients encrypt payloads. Code that sends a payload any
+            /// other way must use them too.
+            pub payload_keys: Option<PayloadKeys>,
         }
 
         impl StoreHandle {
@@ -263,7 +272,15 @@ macro_rules! store_handle {
                 Self(Arc::new(AllRecipients {
                     $($field: StoreRecipient(calls.boxed_clone(), PhantomData),)*
                     close,
+                    payload_keys: None,
                 }))
+            }
+
+            /// Passes the recipient of each request that has payloads to `wrapper`.
+            pub(super) fn wrap_recipients(&mut self, wrapper: &impl WrapRecipient) {
+                $(if <$request as Payloads>::HAS_PAYLOADS {
+                    wrapper.wrap(&mut self.$field);
+                })*
             }
         }
 

@@ -66,14 +66,16 @@ pub(super) fn channel<T: 'static>()
 pub(super) enum PendingReply {
     /// The request is in the store's actix mailbox.
     Sent(oneshot::Receiver<AnyReply>),
-    /// The store's actix mailbox was full, or the request goes through another actor.
+    /// The store's actix mailbox was full, or the request goes through another actor or a cipher.
     Indirect(BoxFuture<'static, AnyReply>),
 }
 
-impl PendingReply {
+impl Future for PendingReply {
+    type Output = AnyReply;
+
     #[inline(never)]
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<AnyReply> {
-        match self {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<AnyReply> {
+        match self.get_mut() {
             Self::Sent(reply) => {
                 Poll::Ready(ready!(reply.poll_unpin(cx)).unwrap_or(Err(StoreError::Stopped)))
             }
@@ -90,6 +92,6 @@ impl<T: 'static> Future for ReplyFuture<T> {
     type Output = StoreResult<T>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Poll::Ready(downcast(ready!(self.get_mut().0.poll(cx))))
+        Poll::Ready(downcast(ready!(self.get_mut().0.poll_unpin(cx))))
     }
 }

@@ -12,6 +12,7 @@ use super::bounds::STATE_BYTES_MAX;
 use super::record::{StoredActor, Timers};
 use crate::job::encoding::phrases::CANNOT_ROUND_TRIP;
 use crate::job::fields::Whole;
+use crate::payload::Locked;
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
 /// never panic.
@@ -49,6 +50,7 @@ impl Decoded {
     /// Returns the reason why this type cannot read the record.
     pub fn load(codec: &dyn Codec, record: Option<Arc<str>>) -> Result<Self, String> {
         let Some(text) = &record else { return Self::new(codec, codec.initial()?) };
+        Locked::check(text).map_err(|locked| locked.to_string())?;
         let stored: StoredActor = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let format = stored.format;
         if format > codec.format() {

@@ -11,6 +11,7 @@ use crate::job::defaults::Inherits;
 use crate::job::metadata::Metadata;
 use crate::job::trace::TraceContext;
 use crate::job::{Due, JobSpec, Overrides, RetryPolicy, Terms};
+use crate::payload::{PayloadKeys, PayloadKind};
 use crate::store::StoreError;
 use crate::wire::codec;
 
@@ -49,6 +50,27 @@ impl HostFrame {
     /// Returns the payload for the other node.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
+    }
+
+    /// Encrypts the message of a call. A receiver without the key would otherwise store it as it is.
+    pub fn encrypt(&mut self, keys: &PayloadKeys) {
+        if let Self::Call { message, .. } = self {
+            keys.encrypt_job(Arc::make_mut(&mut message.spec));
+        }
+    }
+
+    /// Decrypts the message of a call, or a record that its sender could not decrypt.
+    pub fn decrypt(&mut self, keys: &PayloadKeys) {
+        match self {
+            Self::Call { message, .. } => keys.decrypt_job(&mut message.spec),
+            // Any tenant is accepted, because the answer reveals only whether the record decodes.
+            Self::Inspect { record, .. } => {
+                if let Some(plain) = keys.decrypt_in(record, PayloadKind::State, &mut |_| true) {
+                    *record = plain.into();
+                }
+            }
+            Self::Reply(..) | Self::Stored(..) | Self::Inspected(..) => {}
+        }
     }
 
     /// Decodes a payload, and ignores any bytes that a newer version has appended. Returns `None`

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::retries::{StoredBackoff, is_backoff};
 use crate::id::JobId;
 use crate::job::Claim;
+use crate::payload::Locked;
 use crate::sort::{IntoSorted, OrderBy};
 use crate::store::flows::runs::{AddNotes, StoredFlow};
 use crate::store::{SaveStep, StepRecord, StepValue};
@@ -29,6 +30,23 @@ pub(super) const UNFINISHED: &str =
 
 fn is_notes(step: &StepRecord) -> bool {
     step.name.starts_with(PREFIX)
+}
+
+/// Returns `true` if the `result` of the step `name` is a payload. Notes are none, so that an
+/// operator needs no key to read them, unless they keep a malformed signal.
+pub(crate) fn holds_payload(name: &str, result: &str) -> bool {
+    let keeps_signal = |note: &Note| matches!(note, Note::Reopened { malformed: Some(_), .. });
+    !name.starts_with(PREFIX)
+        || serde_json::from_str::<Vec<Note>>(result).map_or(true, |it| it.iter().any(keeps_signal))
+}
+
+/// Checks that the notes among `steps` are decrypted.
+///
+/// # Errors
+/// Returns the first encrypted batch.
+pub fn check_decrypted(steps: &[StepRecord]) -> Result<(), Locked> {
+    let batches = steps.iter().filter(|step| is_notes(step));
+    batches.filter_map(|step| step.result.as_deref()).try_for_each(Locked::check)
 }
 
 /// Returns `true` if the record is not one of the handler's own steps.

@@ -5,6 +5,8 @@ use std::any::type_name;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Deserializer, Error};
 
+use crate::payload::Locked;
+
 /// The beginnings of serde's messages that end with a description of the expected value, each with
 /// the text that follows it.
 const MISMATCHES: [(&str, &str); 5] = [
@@ -21,8 +23,10 @@ const FIELD_ERRORS: [&str; 2] = ["missing field `", "duplicate field `"];
 /// Decodes `json`.
 ///
 /// # Errors
-/// Returns an error that gives the path to the rejected value, and what was expected there.
+/// Returns an error that gives the path to the rejected value, and what was expected there. Also
+/// fails if `json` is encrypted.
 pub fn decode<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
+    Locked::check(json)?;
     serde_json::from_str(json).map_err(|error| without_value::<T>(json, &error))
 }
 

@@ -28,6 +28,7 @@ use crate::job::metadata::Metadata;
 pub use crate::job::retries::{HandlerRetries, RetryPolicy};
 pub use crate::job::state::JobState;
 use crate::job::trace::TraceContext;
+use crate::payload::Locked;
 
 /// The maximum length of a stored error message, in bytes. Longer messages are truncated at a
 /// character boundary.
@@ -388,7 +389,9 @@ impl ClaimedJob {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
             Disposition::GivenUp { delay, error }
-                if delay != Halted::DELAY && self.spec.terms.at_most_once =>
+                if delay != Halted::DELAY
+                    && self.spec.terms.at_most_once
+                    && !Locked::matches(&error) =>
             {
                 Disposition::Interrupted(error)
             }

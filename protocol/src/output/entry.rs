@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::payload::Locked;
 use crate::redaction::{DataKind, Redactor};
 use crate::store::{StoreError, StoreResult};
 
@@ -95,8 +96,10 @@ impl ChunkBody {
     /// Parses the JSON of a chunk.
     ///
     /// # Errors
-    /// Fails if the chunk is damaged, which means that something other than a node has written it.
+    /// Fails if the chunk is damaged, which means that something other than a node has written it,
+    /// or if it is encrypted.
     pub fn parse(json: &str) -> StoreResult<Self> {
+        Locked::check(json)?;
         serde_json::from_str(json).map_err(|_| {
             StoreError::Unusable("the job's stored output is damaged; delete the job".into())
         })

@@ -40,6 +40,9 @@ pub enum StoreError {
     /// longer store anything in it. The value explains what happened.
     #[error("the store is permanently unavailable: {0}")]
     Gone(String),
+    /// The request needs a payload that is encrypted. The value names the remedy.
+    #[error("{0}")]
+    Encrypted(String),
     /// The store has been shut down and accepts no more requests.
     #[error("the store has stopped")]
     Stopped,

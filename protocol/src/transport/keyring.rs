@@ -26,11 +26,11 @@ pub const KEYS_MAX: usize = 8;
 /// The length of a key in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// A shared secret that encrypts and authenticates the traffic between nodes.
+/// A shared secret that encrypts and authenticates the traffic between nodes, or stored payloads.
 ///
 /// A key is 32 random bytes, written as 44 characters of base64. Generate one with
 /// `meshwork keygen`, and read it with [`str::parse`]. The key id and separate subkeys for
-/// datagrams and streams are derived from it with HKDF-SHA256 (RFC 5869).
+/// each purpose are derived from it with HKDF-SHA256 (RFC 5869).
 #[derive(Clone)]
 pub struct Key {
     id: KeyId,
@@ -41,6 +41,8 @@ pub struct Key {
 struct Secrets {
     datagrams: Zeroizing<[u8; KEY_BYTES]>,
     streams: Zeroizing<[u8; KEY_BYTES]>,
+    payloads: Zeroizing<[u8; KEY_BYTES]>,
+    payload_nonces: Zeroizing<[u8; KEY_BYTES]>,
 }
 
 impl Key {
@@ -53,10 +55,12 @@ impl Key {
         };
         // Derive the subkeys in place, because a move would leave a copy behind.
         let mut secrets = Arc::<Secrets>::default();
-        let Secrets { datagrams, streams } =
+        let Secrets { datagrams, streams, payloads, payload_nonces } =
             Arc::get_mut(&mut secrets).expect("it has no clone yet");
         derive(b"datagrams", &mut **datagrams);
         derive(b"streams", &mut **streams);
+        derive(b"payloads", &mut **payloads);
+        derive(b"payload nonces", &mut **payload_nonces);
         let mut id = [0; 4];
         derive(b"id", &mut id);
         Self { id: KeyId::new(id), secrets }
@@ -73,6 +77,14 @@ impl Key {
 
     pub(super) fn of_streams(&self) -> &[u8; KEY_BYTES] {
         &self.secrets.streams
+    }
+
+    pub(crate) fn of_payloads(&self) -> &[u8; KEY_BYTES] {
+        &self.secrets.payloads
+    }
+
+    pub(crate) fn of_payload_nonces(&self) -> &[u8; KEY_BYTES] {
+        &self.secrets.payload_nonces
     }
 }
 
@@ -232,6 +244,10 @@ impl Keyring {
             Some(key) => self.ids().any(|id| id == key),
             None => self.encryption() != Some(Encryption::Require),
         }
+    }
+
+    pub(crate) fn keys(&self) -> &[Key] {
+        &self.keys
     }
 
     pub(super) fn sending_key(&self) -> Option<&Key> {

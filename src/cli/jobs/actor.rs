@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::Tenant;
 use crate::actors::ActorVersion;
+use crate::cli::database::PayloadKeyArgs;
 use crate::cli::database::{self, Fallible};
 use crate::cli::hints;
 use crate::cli::jobs::args::StoreArgs;
@@ -68,10 +69,13 @@ pub(crate) struct ActorArgs {
 
     #[command(flatten)]
     store: StoreArgs,
+
+    #[command(flatten)]
+    keys: PayloadKeyArgs,
 }
 
 pub(crate) fn run_actor(args: &ActorArgs) -> ExitCode {
-    database::with_admin(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| {
         let text = match args.if_version {
             Some(expected) => change(admin, args, expected).await?,
             None => show(admin, args).await?,

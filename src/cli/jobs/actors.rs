@@ -8,6 +8,7 @@ use meshwork_protocol::durable::inspect::bounds::MESSAGES_COUNTED_MAX;
 
 use crate::Tenant;
 use crate::actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
+use crate::cli::database::PayloadKeyArgs;
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::text::{align, new_table, print, push};
@@ -47,6 +48,9 @@ pub(crate) struct ActorsArgs {
 
     #[command(flatten)]
     store: StoreArgs,
+
+    #[command(flatten)]
+    keys: PayloadKeyArgs,
 }
 
 fn type_name(text: &str) -> Result<String, &'static str> {
@@ -58,7 +62,7 @@ pub(crate) fn run_actors(args: &ActorsArgs) -> ExitCode {
     let mut query = ActorQuery::new().key_prefix(args.prefix.clone().unwrap_or_default());
     (query.name, query.tenant) = (args.name.clone(), args.tenant.clone());
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
-    database::with_admin(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| {
         let (mut cursor, mut listed) = (args.cursor.clone(), 0);
         while listed < limit {
             let page = admin.actors(&query, cursor, limit - listed).await?;

@@ -14,6 +14,7 @@ use meshwork_protocol::store::inspect::search::WaitFilter;
 
 use crate::admin::{JobQuery, JobState, JobStatus};
 use crate::cli::database::Database;
+use crate::cli::database::PayloadKeyArgs;
 use crate::cli::jobs::flags::JobFlags;
 use crate::jobs::QueueName;
 use crate::setup::parse_duration;
@@ -103,6 +104,9 @@ pub(crate) struct EnqueueArgs {
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+
+    #[command(flatten)]
+    pub(crate) keys: PayloadKeyArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -203,6 +207,9 @@ pub(crate) struct JobsArgs {
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+
+    #[command(flatten)]
+    pub(crate) keys: PayloadKeyArgs,
 }
 
 fn parse_entry(text: &str) -> Result<(String, String), &'static str> {
@@ -326,6 +333,9 @@ pub(crate) struct RetryArgs {
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+
+    #[command(flatten)]
+    pub(crate) keys: PayloadKeyArgs,
 }
 
 #[derive(Args, Clone, Debug)]

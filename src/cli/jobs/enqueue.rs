@@ -16,7 +16,7 @@ use crate::cli::output;
 
 /// Runs `meshwork enqueue`.
 pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
-    database::with_admin(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| {
         let store = admin.store();
         let flags = JobJson::parse(&serde_json::to_vec(&args.options)?)?;
         let mut flags = JobJson { handler: args.handler.clone(), ..flags };

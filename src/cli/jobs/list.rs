@@ -20,11 +20,11 @@ const AWAITED_SHOWN: usize = 20;
 /// Lists jobs, or shows one.
 pub(crate) fn run(args: &JobsArgs) -> ExitCode {
     if let Some(id) = args.id.filter(|_| args.follow) {
-        return database::with_client(args.store.db.as_ref(), async |client| {
+        return database::with_client(args.keys.on(args.store.db.as_ref()), async |client| {
             follow::run(client, id, &args.redact, args.store.json).await
         });
     }
-    database::with_admin(args.store.db.as_ref(), async |admin| match args.id {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| match args.id {
         Some(id) => show_one(admin, id, args.store.json).await,
         None => list(admin, args).await,
     })

@@ -24,7 +24,7 @@ const REFUSALS_SHOWN: usize = 20;
 const OFFERED_MAX: usize = 1_000;
 
 pub(crate) fn run(args: &RetryArgs) -> ExitCode {
-    database::with_admin(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| {
         if args.now {
             let due = admin.apply_all(BulkAction::RunNow, args.ids.clone()).await?;
             return change::report(admin, BulkAction::RunNow, &args.ids, &due, args.store.json)

@@ -11,6 +11,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::cli::command::or_running_tenant;
+use crate::cli::database::PayloadKeyArgs;
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::output;
@@ -55,6 +56,9 @@ pub(crate) struct SignalArgs {
 
     #[command(flatten)]
     store: StoreArgs,
+
+    #[command(flatten)]
+    keys: PayloadKeyArgs,
 }
 
 impl SignalArgs {
@@ -87,7 +91,7 @@ impl SignalArgs {
 }
 
 pub(crate) fn run_signal(args: &SignalArgs) -> ExitCode {
-    database::with_admin(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.store.db.as_ref()), async |admin| {
         let payload: &RawValue = serde_json::from_str(&args.payload)
             .map_err(|e| format!("the payload is not JSON: {e}; a string needs double quotes"))?;
         let signal = SendSignal::untyped(args.receiver(), &args.name, &payload);

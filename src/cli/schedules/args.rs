@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::Schedule;
 use crate::cli::database::Database;
+use crate::cli::database::PayloadKeyArgs;
 use crate::cli::jobs::flags::JobFlags;
 use crate::jobs::HandlerName;
 use crate::periodic::CatchUp;
@@ -36,6 +37,9 @@ pub(crate) struct SchedulesArgs {
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     pub(super) json: bool,
+
+    #[command(flatten)]
+    pub(super) keys: PayloadKeyArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]

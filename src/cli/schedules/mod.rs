@@ -18,7 +18,7 @@ use crate::periodic::template::Template;
 
 /// Lists the schedules, or applies the change that the arguments name.
 pub(crate) fn run(args: &SchedulesArgs) -> ExitCode {
-    database::with_admin(args.db.as_ref(), async |admin| {
+    database::with_admin(args.keys.on(args.db.as_ref()), async |admin| {
         let schedules = ScheduleAdmin(admin.store());
         if let Some(change) = &args.change {
             let Err(error) = apply(schedules, change, args.json).await else {

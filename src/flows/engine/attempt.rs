@@ -11,6 +11,7 @@ use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
 use meshwork_protocol::job::encoding::StandingFailure;
 use meshwork_protocol::job::{AWAITING_KEY, AttemptEnd, Disposition, ERROR_BYTES_MAX, RetryPolicy};
+use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::flows::compensation::IsKeyUnwinding;
 use meshwork_protocol::store::flows::runs::Continued;
 
@@ -18,6 +19,7 @@ use super::ancestry::check_result;
 use super::state::{self, flow, now_ms, store_notes};
 use super::undecodable::pass_on;
 use crate::handlers::context::JobContext;
+use crate::handlers::encrypted::{leave_to_others, unless_locked, without_arguments};
 use crate::handlers::not_started::not_started;
 use crate::handlers::output;
 use crate::handlers::progress::ProgressBoard;
@@ -45,6 +47,7 @@ pub(crate) fn layer(
             board.announce_last(cx.0.job.claim());
             Box::pin(board.flush(cx.0.job.claim())).await;
         }
+        let end = unless_locked(&cx.0, cx.is_flow(), end);
         match end {
             _ if cx.is_flow() => Box::pin(conclude(&cx, end, runner.retries().policy)).await,
             AttemptEnd::BadArguments(_) => {
@@ -72,6 +75,10 @@ async fn await_key(cx: &JobContext) -> Option<AttemptEnd> {
 
 /// Reads the job's steps and output. Returns the attempt's outcome if the handler must not run.
 async fn load(cx: &JobContext, version: u32, is_flow: bool) -> Option<AttemptEnd> {
+    // Check this first, so that a node without the key stores no notes and decides nothing.
+    if let Some(end) = without_arguments(&cx.0) {
+        return Some(end);
+    }
     let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
     // Subscribe to hints before reading the steps, so that no hint is missed. The read may mark a
     // wait as quiet (nothing has arrived since its last check), and such a wait relies on a hint to
@@ -83,7 +90,7 @@ async fn load(cx: &JobContext, version: u32, is_flow: bool) -> Option<AttemptEnd
             .map(|mailroom| mailroom.subscribe(cx.id()));
     let known = match StepStore::of_job(cx).ok()?.load(job, node.as_deref()).await {
         Ok(known) => known,
-        Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
+        Err(error) => return Some(read_failure(cx, "steps", &error)),
     };
     if is_flow
         && known.flow.steps.is_empty()
@@ -101,7 +108,7 @@ async fn load(cx: &JobContext, version: u32, is_flow: bool) -> Option<AttemptEnd
         && has_output
         && let Err(error) = output::resume(cx, &journal).await
     {
-        return Some(store_failure(cx, &format!("read the job's output: {error}")));
+        return Some(read_failure(cx, "output", &error));
     }
     if is_flow || obstacle.is_some() {
         if cx.0.extensions.get::<ReplaysEveryStep>().is_some() && !job.spec.terms.at_most_once {
@@ -215,4 +222,11 @@ async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
 /// compensations.
 fn store_failure(cx: &JobContext, what: &str) -> AttemptEnd {
     not_started(cx.0.job.spec.terms.at_most_once, format!("failed to {what}"))
+}
+
+fn read_failure(cx: &JobContext, what: &str, error: &StoreError) -> AttemptEnd {
+    match error {
+        StoreError::Encrypted(locked) => leave_to_others(&cx.0, locked),
+        _ => store_failure(cx, &format!("read the job's {what}: {error}")),
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
 use meshwork_protocol::flow::Fault;
 use meshwork_protocol::job::encoding::phrases::STEP_COMMIT_FAILED;
+use meshwork_protocol::payload::PayloadKind;
 use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,6 +15,7 @@ use serde::de::DeserializeOwned;
 use super::active_step::ActiveStep;
 use super::state::is_under_test;
 use crate::handlers::context::JobContext;
+use crate::handlers::encrypted::for_transaction;
 use crate::handlers::error::JobError;
 use crate::handlers::step_scope::StepScope;
 use crate::handlers::step_scope::refusal;
@@ -59,7 +61,8 @@ pub(crate) async fn transact<T: Serialize + DeserializeOwned>(
         }
     };
     let ((json, value), transaction) = running.run(transact).await?;
-    if let Err(CommitError { message, is_refusal }) = transaction.commit_step(name, &json).await {
+    let stored = for_transaction(&cx.0, PayloadKind::Step)(&json);
+    if let Err(CommitError { message, is_refusal }) = transaction.commit_step(name, &stored).await {
         let error = format!("{STEP_COMMIT_FAILED}`{name}`: {message}");
         if is_refusal {
             return Err(JobError::retry(error));
@@ -164,7 +167,8 @@ impl StepRecorder<'_> {
         let (json, value) = self.running.encode(result).map_err(|e| refusal(self.running.cx, e))?;
         self.running.may_commit.get_or_init(|| ());
         let ActiveStep { cx, name, .. } = *self.running;
-        let parameter = step_parameter(cx.0.job.claim(), name, &json);
+        let stored = for_transaction(&cx.0, PayloadKind::Step)(&json);
+        let parameter = step_parameter(cx.0.job.claim(), name, &stored);
         Ok(StepStatement { sql: self.sql.into(), parameter, json, value })
     }
 }

@@ -7,6 +7,7 @@ use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::flow::polls::WAIT_SNOOZE;
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
+use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::{Saved, StepValue};
 use meshwork_protocol::time::micros;
@@ -48,6 +49,10 @@ async fn poll(
         let room = flow(cx).journal.room_for(step.name);
         let poll = StepValue::Wait { sources: sources.into(), timeout_ms, room };
         let left_ms = match step.send(step.request(poll)).await? {
+            // The answer is stored, so a node that has the key replays it.
+            Saved::Answered(answer) if let Some(locked) = Locked::find(&answer) => {
+                return step.fault(Fault::Store, cx.0.steps.locked.get_or_init(|| locked)).await;
+            }
             Saved::Answered(answer) => return Ok(answer),
             Saved::Ready => {
                 step.await_turn().await;

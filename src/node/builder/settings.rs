@@ -136,6 +136,14 @@ impl MeshBuilder {
         self
     }
 
+    /// Sets the file with the keys that encrypt payloads in the store, as an alternative to
+    /// [`Store::encrypted`]. It has the format of [`key_file`](Self::key_file), and is read at
+    /// startup. By default, payloads are not encrypted.
+    pub fn payload_key_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.config.payload_key_file = Some(path.into());
+        self
+    }
+
     /// Sets the mesh's encryption keys directly, as an alternative to [`key_file`](Self::key_file).
     ///
     /// Supply 1 to 8 keys. The node encrypts with the first key and accepts messages encrypted with
@@ -207,6 +215,7 @@ impl MeshBuilder {
     /// [`busy_wait`](Self::busy_wait) and the other settings have given them.
     pub fn store(mut self, store: Store) -> Self {
         self.config.of_store.take_from(&store);
+        self.config.payload_keys = store.1.clone().or(self.config.payload_keys);
         (self.config.store, self.config.has_store) = (store, true);
         self
     }

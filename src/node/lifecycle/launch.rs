@@ -226,6 +226,9 @@ pub(crate) async fn start_actors(
     }
     let Ports { gossip, steal, advertised_gossip, advertised_steal } = Ports::bind(&checked)?;
     checked.exposure.log(&checked.keyring);
+    if let Some(keys) = &checked.payload_keys {
+        tracing::info!(%keys, "the node encrypts payloads with the first of these keys");
+    }
 
     let has_actors = config.slots > 0 && !codecs.is_empty();
     let arbiters = Arbiters::new(&program.placement, has_actors).map_err(StartError::Arbiter)?;
@@ -238,6 +241,7 @@ pub(crate) async fn start_actors(
             return Err(error);
         }
     };
+    let store = store.encrypted(checked.payload_keys.as_ref());
     // Only `meshwork node` supplies this value, and none of its handlers takes a transaction.
     let unready = extensions.get::<UnreadyHandlers>().as_deref().cloned();
     #[cfg(feature = "postgres-no-provider")]

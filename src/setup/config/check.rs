@@ -8,6 +8,7 @@ use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::member::tags::Tags;
 use meshwork_protocol::membership::bounds::SEEDS_MAX;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::transport::keyring::Keyring;
 
@@ -24,6 +25,7 @@ pub(crate) struct CheckedConfig {
     pub(crate) steal_bind: SocketAddr,
     pub(crate) advertise: Option<SocketAddr>,
     pub(crate) keyring: Keyring,
+    pub(crate) payload_keys: Option<PayloadKeys>,
     pub(crate) exposure: Exposure,
     pub(crate) lease: LeaseConfig,
     pub(crate) tenants: TenantOptionsMap,
@@ -82,6 +84,7 @@ pub(crate) fn check(given: &Config) -> Result<CheckedConfig, ConfigError> {
         steal_bind,
         advertise,
         keyring,
+        payload_keys: keys::payload_keys(given)?,
         exposure,
         lease,
         tenants,

@@ -3,9 +3,10 @@
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use meshwork_actors::platform::files;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::transport::keyring::{Key, Keyring};
 use zeroize::Zeroizing;
 
@@ -28,20 +29,38 @@ const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
 pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
     let path = path.as_ref();
     refuse_key_in("key_file", &path.to_string_lossy())?;
-    let wrong = |reason: String| ConfigError::KeyFile {
-        path: redacted(&path.to_string_lossy()).into(),
-        reason,
-    };
+    let keyring = read_keys(path).and_then(|keys| Keyring::new(keys).map_err(|e| e.to_string()));
+    keyring.map_err(|reason| ConfigError::KeyFile { path: shown(path), reason })
+}
+
+/// Reads the keys of payloads, for use with [`Store::encrypted`](crate::Store::encrypted). The file
+/// has the format of [`read_key_file`].
+///
+/// # Errors
+///
+/// Fails like `read_key_file`, with [`ConfigError::PayloadKeyFile`].
+pub fn read_payload_key_file(path: impl AsRef<Path>) -> Result<PayloadKeys, ConfigError> {
+    let path = path.as_ref();
+    refuse_key_in("payload_key_file", &path.to_string_lossy())?;
+    let keys = read_keys(path).and_then(|keys| PayloadKeys::new(keys).map_err(|e| e.to_string()));
+    keys.map_err(|reason| ConfigError::PayloadKeyFile { path: shown(path), reason })
+}
+
+fn shown(path: &Path) -> PathBuf {
+    redacted(&path.to_string_lossy()).into()
+}
+
+fn read_keys(path: &Path) -> Result<Vec<Key>, String> {
     let advice = "copy it from another node, or for a new mesh run `meshwork keygen --out FILE`";
-    let text = read_secret(path, advice).map_err(wrong)?;
+    let text = read_secret(path, advice)?;
     let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         let key = line.split('#').next().unwrap_or_default().trim();
         if !key.is_empty() {
-            keys.push(key.parse().map_err(|error| wrong(format!("line {number}: {error}")))?);
+            keys.push(key.parse().map_err(|error| format!("line {number}: {error}"))?);
         }
     }
-    Keyring::new(keys).map_err(|error| wrong(error.to_string()))
+    Ok(keys)
 }
 
 /// Reads a file that may hold secrets. The returned metadata comes from the same open file.
@@ -113,6 +132,17 @@ pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
         (None, None) => Keyring::default(),
     };
     Ok(keyring.with_encryption(config.encryption.unwrap_or_default()))
+}
+
+/// Returns the keys of payloads, from `payload_key_file` or from the store.
+pub(crate) fn payload_keys(config: &Config) -> Result<Option<PayloadKeys>, ConfigError> {
+    match (&config.payload_key_file, &config.payload_keys) {
+        (Some(_), Some(_)) => Err(ConfigError::Other(
+            "both payload_key_file and Store::encrypted are set; remove one of them".into(),
+        )),
+        (Some(path), None) => read_payload_key_file(path).map(Some),
+        (None, keys) => Ok(keys.clone()),
+    }
 }
 
 /// Whether other machines can reach a node, and whether that is allowed without an encryption key.

@@ -28,6 +28,7 @@ use meshwork_protocol::member::tags::{Tags, TagsError};
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::passes::bounds::PASS_NO_WORKER_AFTER;
 use meshwork_protocol::passes::succession::PASS_ORPHANS_AFTER;
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::store::jobs::retention::policy::DeclaredPeriods;
 use meshwork_protocol::store::jobs::retention::sweeps::RetentionRule;
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
@@ -48,6 +49,9 @@ pub(crate) struct Config {
     pub(crate) key_file: Option<PathBuf>,
     pub(crate) keys: Option<Vec<Key>>,
     pub(crate) encryption: Option<Encryption>,
+    pub(crate) payload_key_file: Option<PathBuf>,
+    /// The keys of `Store::encrypted`. They stay if a setting replaces the store.
+    pub(crate) payload_keys: Option<PayloadKeys>,
     pub(crate) insecure: bool,
     pub(crate) seeds: Vec<String>,
     pub(crate) tags: Vec<(String, String)>,
@@ -120,6 +124,8 @@ impl Config {
             steal_bind: None,
             advertise: None,
             key_file: None,
+            payload_key_file: None,
+            payload_keys: None,
             keys: None,
             encryption: None,
             insecure: false,
@@ -213,6 +219,15 @@ pub enum ConfigError {
     /// The key file is unreadable, is accessible to other users, or has invalid contents.
     #[error("key_file: {path}: {reason}")]
     KeyFile {
+        /// The path of the key file.
+        path: PathBuf,
+        /// A description of the problem. It never quotes the file's contents.
+        reason: String,
+    },
+    /// The file with the keys of payloads is unreadable, is accessible to other users, or has
+    /// invalid contents.
+    #[error("payload_key_file: {path}: {reason}")]
+    PayloadKeyFile {
         /// The path of the key file.
         path: PathBuf,
         /// A description of the problem. It never quotes the file's contents.

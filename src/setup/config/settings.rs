@@ -683,6 +683,13 @@ static SETTINGS: &[Setting] = &[
     )
     .by_default("`require` if there is a key"),
     Setting::new(
+        "payload_key_file",
+        SettingField::Path(|c| &mut c.payload_key_file),
+        "The file with the keys that encrypt arguments, results, steps, signals, output and actors' \
+         states in the store. It has the format of `key_file`. The node encrypts with the first key \
+         and decrypts with all of them.",
+    ),
+    Setting::new(
         "insecure",
         SettingField::Switch(|c| &mut c.insecure),
         "Allows binding a non-loopback address without requiring a key. Any process that can \

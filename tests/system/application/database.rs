@@ -1,7 +1,12 @@
 //! An application's own connection to a new database.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::Command;
+
 use meshwork::prelude::*;
 use meshwork::sql::{PostgresStatement, SqliteStatement};
+use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::SERVER;
 use tempfile::TempDir;
 
@@ -42,6 +47,31 @@ impl Database {
             Self::Sqlite(connection, _) => connection.execute_batch(sql).unwrap(),
             Self::Postgres(client, _) => client.batch_execute(sql).await.unwrap(),
         }
+    }
+
+    /// Returns the first column of the first row, as text.
+    pub(super) async fn ask(&self, sql: &str) -> String {
+        match self {
+            Self::Sqlite(connection, _) => connection.query_row(sql, [], |row| row.get(0)).unwrap(),
+            Self::Postgres(client, _) => client.query_one(sql, &[]).await.unwrap().get(0),
+        }
+    }
+
+    /// Returns what a thief of the database would get: SQLite's files, or PostgreSQL's dump.
+    pub(super) fn dump(&self) -> String {
+        let (program, arguments) = match self {
+            // Another process reads the files, because closing them here would release SQLite's locks.
+            Self::Sqlite(_, folder) => {
+                let files = ["app.db-wal", "app.db"].map(|it| folder.path().join(it).into());
+                ("cat".into(), Vec::from(files))
+            }
+            Self::Postgres(_, name) => {
+                (Server::program("pg_dump"), vec![OsString::from(SERVER.url(name))])
+            }
+        };
+        let output = Command::new::<PathBuf>(program).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into()
     }
 
     pub(super) async fn enqueue<J: Job>(&self, job: Enqueue<J>) {

@@ -9,6 +9,7 @@ use crate::durable::bounds::STATE_BYTES_MAX;
 use crate::durable::record::StoredActor;
 use crate::id::Tenant;
 use crate::job::encoding::phrases::CANNOT_ROUND_TRIP;
+use crate::payload::envelope::{Locked, without_marker};
 use crate::store::StoreError;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::limits::rules::excerpt;
@@ -69,16 +70,18 @@ pub fn checked_key(tenant: &Tenant, address: &str) -> Result<StateKey, ActorErro
 /// an operator has guessed a redacted value correctly.
 ///
 /// # Errors
-/// Returns an [`ActorError`] if the state is too large or has no format.
+/// Returns an [`ActorError`] if the state is too large or has no format, or `old` is encrypted.
 pub fn replacement(
     old: &State,
     format: Option<u32>,
     state: &RawValue,
     random: i64,
 ) -> Result<State, ActorError> {
+    // The operator has not seen the old state, and an edited envelope would destroy it.
+    Locked::check(old.record.as_deref().unwrap_or_default()).map_err(StoreError::from)?;
     // Remove line breaks, because the command line prints one actor per line. This is safe, because
     // JSON has line breaks only between tokens.
-    let state: String = state.get().split(['\n', '\r']).map(str::trim_ascii).collect();
+    let state = without_marker(state.get().split(['\n', '\r']).map(str::trim_ascii).collect());
     if state.len() > STATE_BYTES_MAX {
         return Err(ActorError::TooLarge(state.len()));
     }

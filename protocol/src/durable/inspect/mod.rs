@@ -10,6 +10,7 @@ mod views;
 
 pub use self::edits::{ActorError, checked_key, replacement};
 pub use self::listing::ActorListing;
+pub(crate) use self::query::is_address;
 pub use self::query::{ActorCursor, ActorQuery, BadActorCursor};
 pub use self::singletons::SingletonStatus;
 pub use self::types::{ActorTypes, TypeSearch};

@@ -16,6 +16,11 @@ pub(super) fn split(address: &str) -> Option<(&str, &str)> {
     address.split_once('/').filter(|(name, _)| is_key && HandlerName::new(name).is_ok())
 }
 
+/// Returns `true` if `key` is an actor's address, and not the key of one of meshwork's own states.
+pub(crate) fn is_address(key: &str) -> bool {
+    split(key).is_some()
+}
+
 /// Selects durable actors. The default selects those of all types and tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -24,6 +24,7 @@ use serde_json::Error;
 pub use self::markers::{IgnoreUnknown, Removed};
 use self::observer::Observations;
 use crate::job::decode::without_value;
+use crate::payload::Locked;
 
 /// A value that was decoded without losing an unknown field.
 #[derive(Debug)]
@@ -40,6 +41,7 @@ impl<T: Serialize + DeserializeOwned> Whole<T> {
     /// # Errors
     /// Fails like [`decode_whole`].
     pub fn decode(json: &str) -> Result<Self, Error> {
+        Locked::check(json)?;
         let seen = Observations::default();
         let value: T = seen.decode(json).map_err(|error| without_value::<T>(json, &error))?;
         let has_removed = seen.may_have_dropped() && {

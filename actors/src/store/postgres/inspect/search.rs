@@ -85,7 +85,8 @@ macro_rules! scan {
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
                         s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin, s.progress,
                         CASE WHEN $26 IS NOT NULL THEN j.metadata END AS metadata,
-                        CASE WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
+                        CASE WHEN $18 IS NOT NULL AND strpos(j.arguments, {ENVELOPE_MARKER}) > 0 THEN {ENVELOPE_MARKER}
+                            WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
                             + CASE WHEN $26 IS NULL THEN 0 ELSE coalesce(octet_length(j.metadata), 0) END
                             + CASE WHEN $18 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
@@ -101,7 +102,7 @@ macro_rules! scan {
                         AND s.enqueued_ms >= $15 AND s.enqueued_ms < $16
                         AND ($14 IS NULL OR (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $14) = ANY (ARRAY[s.owner, ", failed_on!(), "]))
                         AND ($17 IS NULL OR s.state <> {SCHEDULED} AND lower(coalesce(substring(s.error, $21), s.error) COLLATE \"C\") ~ $17)
-                        AND ($18 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $18)
+                        AND ($18 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $18 OR s.arguments = {ENVELOPE_MARKER})
                         AND ($22 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $22
                             AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
                         AND (NOT $23 OR {IS_HALTED(s, (SELECT steady_ms FROM c))})

@@ -47,6 +47,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
 
         "RESTORE_KEY" => &store::restore::RESTORE_KEY,
 
+        // `payload::envelope::MARKER`, as a literal that no setting of the server changes.
+        "ENVELOPE_MARKER" => &r#"E'\x7b"\\u0024encrypted":"'"#,
+
         "FAILURE_SUFFIX" => &store::jobs::failures::FAILURE_SUFFIX,
         "FAILURE_ORIGIN" => &store::jobs::failures::FAILURE_ORIGIN,
         "EXPIRED_ERROR" => &store::jobs::failures::EXPIRED_ERROR,

@@ -152,7 +152,8 @@ pub(super) fn encode_job(NewJob { spec, affinity, .. }: &NewJob) -> rusqlite::Re
 /// Reads the result of [`encode_job`] from column `at`.
 pub(super) fn decode_job(row: &Row<'_>, at: usize) -> rusqlite::Result<NewJob> {
     let (origin, affinity, json): (NodeId, NodeId, String) = name(row, at, serde_json::from_str)?;
-    let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
+    let request =
+        infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_stored_request))?;
     let spec = request.into_detached_job(&origin, 0).into();
     Ok(NewJob { spec, affinity, claim: false, start: false })
 }

@@ -11,6 +11,7 @@ use crate::job::JobState;
 use crate::job::encoding::{FailedTry, StepBackoff};
 use crate::job::progress::Progress;
 use crate::options::EnqueueOptions;
+use crate::payload::envelope::MARKER;
 use crate::store::inspect::bounds::LIST_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};
@@ -44,6 +45,9 @@ pub struct Hit {
 
 /// Returns the beginning of a job's arguments, truncated at a character boundary.
 pub fn preview(arguments: &[u8]) -> String {
+    if str::from_utf8(arguments).is_ok_and(|it| it.contains(MARKER)) {
+        return MARKER.into();
+    }
     let start = &arguments[..arguments.len().min(PREVIEW_BYTES_MAX)];
     start.utf8_chunks().next().map(|chunk| chunk.valid().to_owned()).unwrap_or_default()
 }
@@ -121,10 +125,17 @@ impl FoundJob {
     }
 }
 
+impl Hit {
+    /// Returns `true` if the preview shows that the job's arguments are encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.preview.as_deref().is_some_and(|it| it.starts_with(MARKER))
+    }
+}
+
 impl From<Hit> for FoundJob {
-    fn from(
-        Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting, .. }: Hit,
-    ) -> Self {
+    fn from(hit: Hit) -> Self {
+        let is_encrypted = hit.is_encrypted();
+        let Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting, .. } = hit;
         let status = JobStatus::of(job.state, readiness);
         let halted = job.is_halted();
         let is_blocked = status == JobStatus::Scheduled && readiness == Readiness::Blocked;
@@ -152,7 +163,7 @@ impl From<Hit> for FoundJob {
             finished_ms: job.finished_ms,
             node: job.owner.or(failed_on),
             error: job.error,
-            arguments_preview: preview,
+            arguments_preview: if is_encrypted { Some("(encrypted)".into()) } else { preview },
             options: EnqueueOptions::default(),
         }
     }

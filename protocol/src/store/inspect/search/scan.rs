@@ -12,6 +12,7 @@ use super::waiting::WaitFilter;
 use crate::job::JobState;
 use crate::job::encoding::Halted;
 use crate::job::metadata::Metadata;
+use crate::payload::envelope::MARKER;
 use crate::store::clock::StoreTime;
 use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::request::Request;
@@ -238,7 +239,9 @@ impl<'a> Scanner<'a> {
             })
             && self.wait.as_ref().is_none_or(|it| it.matches_sources(job.awaits))
             && query.node.as_ref().is_none_or(|it| nodes.contains(&Some(it.as_str())))
-            && self.arguments.as_ref().is_none_or(|it| it.is_in(job.arguments))
+            // Encrypted arguments are returned too, so that the caller can refuse the search.
+            && (self.arguments.as_ref())
+                .is_none_or(|it| it.is_in(job.arguments) || job.arguments.contains(MARKER))
     }
 
     /// Adds the job at the current position to the response.
