@@ -6,7 +6,7 @@ use std::time::Instant;
 use meshwork::NodeId;
 use meshwork::encryption::{Key, Keyring};
 use meshwork::membership::Generation;
-use meshwork_actors::transport::entropy::random;
+use meshwork_actors::platform::entropy::random;
 use meshwork_bench_support::median::median;
 use meshwork_protocol::bounds::{DATAGRAM_BODY_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use meshwork_protocol::transport::seal::{open, seal};

@@ -25,6 +25,7 @@ pub mod activity;
 pub mod bounds;
 pub mod dispatch;
 pub mod durable;
+pub mod envelope;
 pub mod fair;
 pub mod flow;
 pub mod history;

@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 
 use meshwork_actors::runtime::guard::{drop_guarded, guarded};
 use meshwork_protocol::durable::Codec;
+use meshwork_protocol::envelope::to_raw_json;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::job::fields::Whole;
-use meshwork_protocol::payload::to_raw_json;
 use serde_json::value::RawValue;
 
 use super::actor::DurableActor;

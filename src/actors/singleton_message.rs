@@ -40,7 +40,7 @@ pub trait SingletonMessage:
 }
 
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<String, String> {
-    let json = meshwork_protocol::payload::to_json(value).map_err(|error| error.to_string())?;
+    let json = meshwork_protocol::envelope::to_json(value).map_err(|error| error.to_string())?;
     check_options(value, &json).map_err(|error| error.to_string())?;
     match json.len() {
         ..=MESSAGE_BYTES_MAX => Ok(json),

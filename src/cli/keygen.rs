@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use meshwork_actors::platform::entropy::random;
 use meshwork_actors::platform::files;
-use meshwork_actors::transport::entropy::random;
 use meshwork_protocol::transport::keyring::{Key, key_text};
 
 use crate::cli::args::KeygenArgs;

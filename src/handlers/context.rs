@@ -9,13 +9,13 @@ use std::time::{Duration, SystemTime};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_actors::request::enqueue::{EnqueueError, Job, Ticket};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
+use meshwork_protocol::envelope;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
 use meshwork_protocol::job::fields::decode_whole;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, RESULT_BYTES_MAX};
-use meshwork_protocol::payload;
 use meshwork_protocol::store::StoreError;
 
 use super::encrypted::without_arguments;
@@ -501,7 +501,7 @@ pub(crate) fn checked_end_of<J: Job>(
 }
 
 fn encode(output: &impl serde::Serialize) -> AttemptEnd {
-    match payload::to_json(output) {
+    match envelope::to_json(output) {
         Ok(json) if json.len() <= RESULT_BYTES_MAX => AttemptEnd::Succeeded(Arc::from(json)),
         Ok(json) => AttemptEnd::Permanent(format!(
             "the job's result is {} bytes as JSON, but the limit is {RESULT_BYTES_MAX}; store large results elsewhere and return a reference",

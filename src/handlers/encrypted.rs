@@ -6,8 +6,8 @@ use std::time::Duration;
 use meshwork_actors::jobs::runner::Attempt;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::throttle::Throttle;
+use meshwork_protocol::envelope::Locked;
 use meshwork_protocol::job::AttemptEnd;
-use meshwork_protocol::payload::Locked;
 
 static WARNINGS: Mutex<Throttle> = Mutex::new(Throttle::new(Duration::from_secs(60)));
 
@@ -53,16 +53,12 @@ pub(crate) fn unless_locked(attempt: &Attempt, is_flow: bool, end: AttemptEnd) -
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) fn for_transaction(
     attempt: &Attempt,
-    kind: meshwork_protocol::payload::PayloadKind,
+    kind: meshwork_protocol::envelope::PayloadKind,
 ) -> impl Fn(&str) -> String + use<> {
-    use meshwork_actors::store::encrypted::random_salt;
+    use meshwork_actors::platform::entropy::random_salt;
 
-    use super::store::StepStore;
-
-    let keys = match attempt.extensions.get::<StepStore>().as_deref() {
-        Some(StepStore::Node(store)) => store.payload_keys.clone(),
-        Some(StepStore::Test(_)) | None => None,
-    };
+    let node = attempt.extensions.get::<super::enqueuer::Enqueuer>();
+    let keys = node.and_then(|node| node.payload_keys.clone());
     let tenant = attempt.job.spec.tenant.clone();
     move |json| match &keys {
         Some(keys) => keys.encrypt(kind, Some(&tenant), &random_salt(), json.as_bytes()),

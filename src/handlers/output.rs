@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use meshwork_actors::output::appender::Appender;
+use meshwork_protocol::envelope::to_raw_json;
 use meshwork_protocol::output::writer::OutputWriter;
-use meshwork_protocol::payload::to_raw_json;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::jobs::output::ReadOutput;
 use serde::Serialize;

@@ -10,9 +10,9 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::runner::Attempt;
 use meshwork_actors::store::postgres::{JobTransaction, Transactions};
+use meshwork_protocol::envelope::PayloadKind;
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::job::encoding::phrases::COMMIT_FAILED;
-use meshwork_protocol::payload::PayloadKind;
 use tokio_postgres::Client;
 
 use super::encrypted::for_transaction;

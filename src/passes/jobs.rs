@@ -23,6 +23,7 @@ use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::traces;
+use meshwork_protocol::envelope;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
 use meshwork_protocol::job::fields::decode_whole;
@@ -30,7 +31,6 @@ use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, HandlerRetries, JobSpec};
 use meshwork_protocol::passes::ClosureId;
 use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
-use meshwork_protocol::payload;
 use serde::{Deserialize, Serialize};
 
 use crate::handlers::encrypted::without_arguments;
@@ -238,7 +238,7 @@ impl RegisterJob for PassRegistry {
                 Err(error) => AttemptEnd::BadArguments(error.to_string()),
                 Ok(job) => match handler(job, &call) {
                     Err(error) => error.into_end(),
-                    Ok(output) => match payload::to_json(&output) {
+                    Ok(output) => match envelope::to_json(&output) {
                         Ok(json) => AttemptEnd::Succeeded(Arc::from(json)),
                         Err(error) => AttemptEnd::Permanent(format!(
                             "failed to serialize the job's result{AS_JSON}{error}"

@@ -10,7 +10,7 @@ use crate::actors::recorded;
 use crate::sources::{crates, is_test};
 
 /// Recipients that the wiring does not supply, as `(file, message, origin)`.
-const GIVEN_LATER: [(&str, &str, &str); 6] = [
+const GIVEN_LATER: [(&str, &str, &str); 7] = [
     ("actors/src/admin/mod.rs", "CancelJobs", "held by the `Mesh` handle, which is not an actor"),
     (
         "actors/src/jobs/steal_session.rs",
@@ -20,6 +20,7 @@ const GIVEN_LATER: [(&str, &str, &str); 6] = [
     ("actors/src/membership/hints.rs", "Transmit", "recorded for each actor that has hints"),
     ("actors/src/membership/hints.rs", "RelayHint", "recorded for each actor that has hints"),
     ("actors/src/runtime/subscribers.rs", "S", "from a message of a subscriber"),
+    ("actors/src/store/encrypted.rs", "Describe", "part of the store's handle, which is recorded"),
     (
         "actors/src/transport/linker.rs",
         "LeaseOf",

@@ -27,10 +27,14 @@ fn node_and_commands_share_the_payload_key() {
 fn unusable_payload_key_file_is_named_in_the_error() {
     let dir = ShellDir::new();
     dir.run(0, "meshwork migrate && meshwork keygen > open && chmod 644 open");
-    for command in ["node", "enqueue echo"] {
+    for (status, command) in [(1, "node"), (2, "enqueue echo")] {
         let line = format!("meshwork {command} --payload-key-file");
-        dir.assert_prints(2, &format!("{line} gone"), "--payload-key-file: gone: there is no such");
-        dir.assert_prints(2, &format!("{line} open"), "--payload-key-file: open: other users");
+        dir.assert_prints(
+            status,
+            &format!("{line} gone"),
+            "--payload-key-file: gone: there is no such",
+        );
+        dir.assert_prints(status, &format!("{line} open"), "--payload-key-file: open: other users");
     }
     let line = "MESHWORK_PAYLOAD_KEY_FILE=gone meshwork enqueue echo";
     dir.assert_prints(2, line, "MESHWORK_PAYLOAD_KEY_FILE: gone: there is no such");

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 
 use futures_util::future::{BoxFuture, Shared};
+use meshwork_protocol::envelope::Locked;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Journal, OutsideAwaits};
 use meshwork_protocol::job::AttemptEnd;
-use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;

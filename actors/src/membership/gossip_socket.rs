@@ -35,13 +35,13 @@ use crate::membership::messages::{
     Dial, EndedElsewhere, JobCancelled, LinkObserved, Nudged, PeerRequest, Received, Relayed,
     SetKeyring, SurplusHinted, Surveyed, Transmit,
 };
+use crate::platform::entropy::random;
 use crate::platform::network::datagram_buffer_bytes;
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
 use crate::runtime::start::node_actor;
 use crate::runtime::task::SpawnedResponse;
 use crate::transport::channel::Endpoint;
-use crate::transport::entropy::random;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
 use crate::transport::listener::{Admitted, listen};
 use crate::transport::refusals::Refusals;

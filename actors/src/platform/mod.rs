@@ -3,6 +3,7 @@
 //! Each module has the same interface on every system, so its callers need no `cfg`.
 
 pub(crate) mod clock;
+pub mod entropy;
 pub mod files;
 pub mod filesystem;
 pub mod local_socket;

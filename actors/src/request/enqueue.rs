@@ -9,13 +9,13 @@ use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use meshwork_protocol::envelope;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::retries::UNCOUNTED;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Debounce, Due, JobSpec, Overrides, Prerequisite, RetryPolicy, Terms};
-use meshwork_protocol::payload;
 use meshwork_protocol::store::Inserted;
 use meshwork_protocol::store::jobs::debounce::DebounceError;
 use meshwork_protocol::store::jobs::defaults::Inherits;
@@ -671,7 +671,7 @@ impl UntypedEnqueue {
         let handler = HandlerName::new(name)
             .map_err(|error| EnqueueError::BadName { what: "handler name", error })?;
         let arguments =
-            payload::to_json(arguments).map_err(|e| EnqueueError::NotJson(e.to_string()))?;
+            envelope::to_json(arguments).map_err(|e| EnqueueError::NotJson(e.to_string()))?;
         if arguments.len() > ARGUMENT_BYTES_MAX {
             return Err(EnqueueError::ArgumentsTooLarge(arguments.len()));
         }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::dispatch::bounds::INSERTS_MAX;
 use meshwork_protocol::dispatch::placement::PREREQUISITES_MAX;
+use meshwork_protocol::envelope::is_envelope;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Overrides, RetryPolicy};
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
-use meshwork_protocol::payload::envelope::is_envelope;
 use serde_json::value::RawValue;
 
 use super::enqueue::{self, EnqueueError, UntypedEnqueue, checked_limit_key};

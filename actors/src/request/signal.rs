@@ -2,10 +2,11 @@
 
 use indexmap::IndexMap;
 use meshwork_protocol::bounds::KEY_BYTES_MAX;
+use meshwork_protocol::envelope::{self, PayloadKind};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
 use meshwork_protocol::job::encoding::phrases::AS_JSON;
-use meshwork_protocol::payload::{self, PayloadKeys, PayloadKind};
+use meshwork_protocol::payload::PayloadKeys;
 use meshwork_protocol::store::flows::signals::{
     PostSignal, Posted, Receiver, SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX,
 };
@@ -17,8 +18,8 @@ use serde_json::value::RawValue;
 use super::checks::checked_job;
 use super::enqueue::{EnqueueError, Job};
 use super::json::take_envelope;
+use crate::platform::entropy::random_salt;
 use crate::runtime::work::current_job;
-use crate::store::encrypted::random_salt;
 
 /// A typed event that a job can wait for, with `FlowContext::receive`.
 ///
@@ -145,7 +146,7 @@ impl SendSignal {
     ) -> Self {
         let request = to.and_then(|to| {
             let signal = SignalName::new(name).map_err(bad_name("signal name"))?;
-            let payload = payload::to_json(payload).map_err(|e| not_json(&e))?;
+            let payload = envelope::to_json(payload).map_err(|e| not_json(&e))?;
             Ok(PostSignal {
                 to,
                 signal,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::payload::{JobTenants, PayloadKeys, RoundTrip, Salt};
+use meshwork_protocol::payload::{JobTenants, PayloadKeys, RoundTrip};
 use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{Describe, StoreResult};
@@ -16,13 +16,8 @@ use super::messages::{
     AnyRequest, Destination, StoreHandle, StoreRecipient, StoreRequest, WrapRecipient,
 };
 use super::reply::{AnyReply, PendingReply};
+use crate::platform::entropy::random_salt;
 use crate::runtime::task::spawn_anywhere;
-use crate::transport::entropy;
-
-/// Returns a salt for one payload.
-pub fn random_salt() -> Salt {
-    *entropy::random()
-}
 
 impl StoreHandle {
     /// Returns a handle that encrypts payloads with `keys`, if there are any.

@@ -6,7 +6,7 @@
 pub mod bounds;
 pub mod census;
 mod clock;
-pub mod encrypted;
+mod encrypted;
 pub(crate) mod health;
 mod identities;
 pub mod memory;

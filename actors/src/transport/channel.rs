@@ -32,9 +32,9 @@ use tokio::io::{
     WriteHalf,
 };
 
+use crate::platform::entropy::random;
 use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::metrics::Metrics;
-use crate::transport::entropy::random;
 use crate::transport::linker::Linker;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
 

@@ -3,7 +3,6 @@
 //! The rules are in [`meshwork_protocol::transport`].
 
 pub mod channel;
-pub mod entropy;
 pub mod linker;
 pub mod links;
 pub mod listener;

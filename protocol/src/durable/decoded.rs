@@ -10,9 +10,9 @@ use serde_json::value::RawValue;
 
 use super::bounds::STATE_BYTES_MAX;
 use super::record::{StoredActor, Timers};
+use crate::envelope::Locked;
 use crate::job::encoding::phrases::CANNOT_ROUND_TRIP;
 use crate::job::fields::Whole;
-use crate::payload::Locked;
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
 /// never panic.

@@ -11,7 +11,6 @@ use crate::job::defaults::Inherits;
 use crate::job::metadata::Metadata;
 use crate::job::trace::TraceContext;
 use crate::job::{Due, JobSpec, Overrides, RetryPolicy, Terms};
-use crate::payload::{PayloadKeys, PayloadKind};
 use crate::store::StoreError;
 use crate::wire::codec;
 
@@ -52,27 +51,6 @@ impl HostFrame {
         codec::encode(self)
     }
 
-    /// Encrypts the message of a call. A receiver without the key would otherwise store it as it is.
-    pub fn encrypt(&mut self, keys: &PayloadKeys) {
-        if let Self::Call { message, .. } = self {
-            keys.encrypt_job(Arc::make_mut(&mut message.spec));
-        }
-    }
-
-    /// Decrypts the message of a call, or a record that its sender could not decrypt.
-    pub fn decrypt(&mut self, keys: &PayloadKeys) {
-        match self {
-            Self::Call { message, .. } => keys.decrypt_job(&mut message.spec),
-            // Any tenant is accepted, because the answer reveals only whether the record decodes.
-            Self::Inspect { record, .. } => {
-                if let Some(plain) = keys.decrypt_in(record, PayloadKind::State, &mut |_| true) {
-                    *record = plain.into();
-                }
-            }
-            Self::Reply(..) | Self::Stored(..) | Self::Inspected(..) => {}
-        }
-    }
-
     /// Decodes a payload, and ignores any bytes that a newer version has appended. Returns `None`
     /// for an unknown kind of frame.
     pub fn decode(payload: &[u8]) -> Option<Self> {
@@ -101,7 +79,7 @@ pub enum Reply {
 /// A message with the options that a [`JobSpec`] does not serialize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireMessage {
-    spec: Arc<JobSpec>,
+    pub(crate) spec: Arc<JobSpec>,
     queue: Option<QueueName>,
     trace: Option<String>,
     metadata: Option<String>,

@@ -11,9 +11,9 @@ use indexmap::{IndexMap, IndexSet};
 use serde::{Deserialize, Serialize};
 
 use super::retries::{StoredBackoff, is_backoff};
+use crate::envelope::Locked;
 use crate::id::JobId;
 use crate::job::Claim;
-use crate::payload::Locked;
 use crate::sort::{IntoSorted, OrderBy};
 use crate::store::flows::runs::{AddNotes, StoredFlow};
 use crate::store::{SaveStep, StepRecord, StepValue};

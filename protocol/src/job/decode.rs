@@ -5,7 +5,7 @@ use std::any::type_name;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Deserializer, Error};
 
-use crate::payload::Locked;
+use crate::envelope::Locked;
 
 /// The beginnings of serde's messages that end with a description of the expected value, each with
 /// the text that follows it.

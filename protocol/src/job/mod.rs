@@ -21,6 +21,7 @@ use std::time::Duration;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::envelope::Locked;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::defaults::Inherits;
 use crate::job::encoding::{FatalMistake, Halted, StepBackoff, TimerOrigin};
@@ -28,7 +29,6 @@ use crate::job::metadata::Metadata;
 pub use crate::job::retries::{HandlerRetries, RetryPolicy};
 pub use crate::job::state::JobState;
 use crate::job::trace::TraceContext;
-use crate::payload::Locked;
 
 /// The maximum length of a stored error message, in bytes. Longer messages are truncated at a
 /// character boundary.

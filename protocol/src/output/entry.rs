@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::payload::Locked;
+use crate::envelope::Locked;
 use crate::redaction::{DataKind, Redactor};
 use crate::store::{StoreError, StoreResult};
 

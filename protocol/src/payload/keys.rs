@@ -15,7 +15,7 @@ use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
 use hkdf::HkdfExtract;
 use sha2::Sha256;
 
-use super::envelope::{self, Envelope, PayloadKind};
+use crate::envelope::{self, Envelope, PayloadKind};
 use crate::id::{JobId, KeyId, Tenant};
 use crate::job::JobSpec;
 use crate::transport::keyring::{Key, Keyring, KeyringError};

@@ -1,19 +1,18 @@
 //! Encryption of *payloads*: arguments, results, steps, signals, output and actors' states.
 //!
-//! A process with [`PayloadKeys`] replaces each payload by an [envelope](envelope) on its way to
+//! A process with [`PayloadKeys`] replaces each payload by an [envelope](crate::envelope) on its way to
 //! the store, and restores it on the way back. Every store request implements [`Payloads`], which
 //! says where its payloads are. Stores need no key, because they only copy envelopes.
 //!
-//! An envelope that a process cannot decrypt stays in place, and is called [`Locked`]. No decoder
-//! accepts it, and it can be written back unchanged.
+//! An envelope that a process cannot decrypt stays in place, and is called
+//! [`Locked`](crate::envelope::Locked). No decoder accepts it, and it can be written back unchanged.
 
-pub mod envelope;
+mod frames;
 mod keys;
 mod requests;
 mod round_trip;
 mod tenants;
 
-pub use self::envelope::{Locked, PayloadKind, to_json, to_raw_json};
 pub use self::keys::{PayloadKeys, Salt};
 pub use self::requests::Payloads;
 pub use self::round_trip::RoundTrip;

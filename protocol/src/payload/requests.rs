@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use super::envelope::PayloadKind;
 use super::round_trip::{Binding, RoundTrip};
 use crate::durable::inspect::is_address;
+use crate::envelope::PayloadKind;
 use crate::flow::notes::holds_payload;
 use crate::job::{ClaimedJob, Disposition, Recorded};
 use crate::store::actors::state::State;

@@ -6,9 +6,9 @@ use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::envelope::{self, Envelope, PayloadKind};
 use super::keys::{PayloadKeys, Salt};
 use super::tenants::JobTenants;
+use crate::envelope::{self, Envelope, PayloadKind};
 use crate::id::{JobId, Tenant};
 use crate::job::JobSpec;
 use crate::job::encoding::MailKind;

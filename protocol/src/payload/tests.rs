@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
-use super::envelope::{MARKER, is_envelope};
 use super::*;
+use crate::envelope::{Locked, MARKER, PayloadKind, is_envelope};
 use crate::id::Tenant;
 use crate::transport::keyring::Key;
 

@@ -1,5 +1,6 @@
 //! The error type of store requests.
 
+use crate::envelope::Locked;
 use crate::id::{Generation, NodeId, Owner};
 
 /// The error returned when a request to the job store fails.
@@ -53,6 +54,12 @@ impl StoreError {
     /// [`Busy`](Self::Busy) and [`Failed`](Self::Failed).
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Busy(_) | Self::Failed(_))
+    }
+}
+
+impl From<Locked> for StoreError {
+    fn from(locked: Locked) -> Self {
+        Self::Encrypted(locked.to_string())
     }
 }
 

@@ -7,13 +7,13 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use meshwork_protocol::envelope;
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
 use meshwork_protocol::job::encoding::phrases::{
     AS_JSON, CANNOT_BE_DECODED_AS, CANNOT_BE_READ_BACK,
 };
 use meshwork_protocol::job::fields::decode_whole;
-use meshwork_protocol::payload;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use serde::Serialize;
@@ -256,7 +256,7 @@ impl<'a> ActiveStep<'a> {
         T: Serialize + DeserializeOwned,
     {
         let name = self.name;
-        let json = payload::to_json(value).map_err(|e| {
+        let json = envelope::to_json(value).map_err(|e| {
             format!("failed to serialize the result of the step `{name}`{AS_JSON}{e}")
         })?;
         flow(self.cx).journal.reserve(name, json.len()).map_err(|e| e.to_string())?;

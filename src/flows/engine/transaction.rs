@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
+use meshwork_protocol::envelope::PayloadKind;
 use meshwork_protocol::flow::Fault;
 use meshwork_protocol::job::encoding::phrases::STEP_COMMIT_FAILED;
-use meshwork_protocol::payload::PayloadKind;
 use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

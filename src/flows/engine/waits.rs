@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::request::signal::{SendSignal, SignalError};
+use meshwork_protocol::envelope::Locked;
 use meshwork_protocol::flow::polls::WAIT_SNOOZE;
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::job::encoding::phrases::CANNOT_BE_DECODED;
-use meshwork_protocol::payload::Locked;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::{Saved, StepValue};
 use meshwork_protocol::time::micros;

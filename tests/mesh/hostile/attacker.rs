@@ -8,7 +8,7 @@ use actix::clock::{sleep, timeout};
 use meshwork::Mesh;
 use meshwork::encryption::Keyring;
 use meshwork::membership::Member;
-use meshwork_actors::transport::entropy::random;
+use meshwork_actors::platform::entropy::random;
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Cipher, Initiator, Local, Port};
 use meshwork_protocol::wire::datagram::Addressee;

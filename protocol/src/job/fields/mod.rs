@@ -23,8 +23,8 @@ use serde_json::Error;
 
 pub use self::markers::{IgnoreUnknown, Removed};
 use self::observer::Observations;
+use crate::envelope::Locked;
 use crate::job::decode::without_value;
-use crate::payload::Locked;
 
 /// A value that was decoded without losing an unknown field.
 #[derive(Debug)]

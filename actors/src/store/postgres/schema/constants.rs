@@ -47,7 +47,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
 
         "RESTORE_KEY" => &store::restore::RESTORE_KEY,
 
-        // `payload::envelope::MARKER`, as a literal that no setting of the server changes.
+        // `envelope::MARKER`, as a literal that no setting of the server changes.
         "ENVELOPE_MARKER" => &r#"E'\x7b"\\u0024encrypted":"'"#,
 
         "FAILURE_SUFFIX" => &store::jobs::failures::FAILURE_SUFFIX,

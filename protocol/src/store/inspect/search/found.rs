@@ -6,12 +6,12 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::cursor::SearchCursor;
+use crate::envelope::MARKER;
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::JobState;
 use crate::job::encoding::{FailedTry, StepBackoff};
 use crate::job::progress::Progress;
 use crate::options::EnqueueOptions;
-use crate::payload::envelope::MARKER;
 use crate::store::inspect::bounds::LIST_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};

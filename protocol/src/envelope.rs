@@ -1,4 +1,4 @@
-//! The stored form of an encrypted payload.
+//! The stored form of an encrypted [payload](crate::payload).
 //!
 //! ```text
 //! {"\u0024encrypted":"1.KEY.KIND.TENANT.DATA"}
@@ -19,7 +19,6 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::id::{FencingToken, KeyId, Tenant};
-use crate::store::StoreError;
 
 /// The start of every envelope.
 pub const MARKER: &str = r#"{"\u0024encrypted":""#;
@@ -60,28 +59,28 @@ impl PayloadKind {
 }
 
 /// Returns the part of an envelope that is authenticated but not encrypted.
-pub(super) fn header(key: KeyId, kind: PayloadKind, tenant: Option<&Tenant>) -> String {
+pub(crate) fn header(key: KeyId, kind: PayloadKind, tenant: Option<&Tenant>) -> String {
     let tenant = Base64::encode_string(tenant.map_or("", Tenant::as_str).as_bytes());
     format!("{VERSION}.{key}.{}.{tenant}", kind.name())
 }
 
 /// Returns the envelope with this header and this output of the cipher.
-pub(super) fn write(header: &str, data: &[u8]) -> String {
+pub(crate) fn write(header: &str, data: &[u8]) -> String {
     [MARKER, header, ".", &Base64::encode_string(data), END].concat()
 }
 
 /// A parsed envelope. Nothing in it is authentic before it has been decrypted.
-pub(super) struct Envelope<'a> {
-    pub(super) header: &'a str,
-    pub(super) key: &'a str,
+pub(crate) struct Envelope<'a> {
+    pub(crate) header: &'a str,
+    pub(crate) key: &'a str,
     /// `None` if the payload is bound to no tenant.
-    pub(super) tenant: Option<Tenant>,
+    pub(crate) tenant: Option<Tenant>,
     data: &'a str,
 }
 
 impl<'a> Envelope<'a> {
     /// Parses `text`, if it is an envelope of this version and of the given kind.
-    pub(super) fn parse(text: &'a str, kind: PayloadKind) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str, kind: PayloadKind) -> Option<Self> {
         let (header, data) = text.strip_prefix(MARKER)?.strip_suffix(END)?.rsplit_once('.')?;
         let (key, rest) = header.strip_prefix(VERSION)?.strip_prefix('.')?.split_once('.')?;
         let tenant = match rest.strip_prefix(kind.name())?.strip_prefix('.')? {
@@ -91,13 +90,13 @@ impl<'a> Envelope<'a> {
         Some(Self { header, key, tenant, data })
     }
 
-    pub(super) fn data(&self) -> Option<Vec<u8>> {
+    pub(crate) fn data(&self) -> Option<Vec<u8>> {
         Base64::decode_vec(self.data).ok()
     }
 }
 
 /// Returns the position of the first envelope in `text`.
-pub(super) fn find(text: &str) -> Option<Range<usize>> {
+pub(crate) fn find(text: &str) -> Option<Range<usize>> {
     // Most texts have no envelope, and `contains` is several times as fast as `find`.
     let start = text.contains(MARKER).then(|| text.find(MARKER))??;
     let inside = start + MARKER.len();
@@ -190,12 +189,6 @@ impl fmt::Display for Locked {
             Self::PHRASE,
             self.key.as_deref().unwrap_or("(malformed)"),
         )
-    }
-}
-
-impl From<Locked> for StoreError {
-    fn from(locked: Locked) -> Self {
-        Self::Encrypted(locked.to_string())
     }
 }
 

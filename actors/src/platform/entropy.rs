@@ -1,5 +1,6 @@
 //! Random bytes from the operating system, which are the only source of keys and nonces.
 
+use meshwork_protocol::payload::Salt;
 use zeroize::Zeroizing;
 
 /// Returns `N` random bytes.
@@ -11,4 +12,9 @@ pub fn random<const N: usize>() -> Zeroizing<[u8; N]> {
     let mut bytes = Zeroizing::new([0; N]);
     getrandom::fill(&mut *bytes).expect("the operating system failed to provide random bytes");
     bytes
+}
+
+/// Returns a salt for one payload.
+pub fn random_salt() -> Salt {
+    *random()
 }
