@@ -199,6 +199,18 @@ fn job_that_a_worker_never_read_loses_no_attempt() {
 }
 
 #[test]
+fn job_that_is_too_large_for_its_worker_uses_up_its_attempts() {
+    // Each worker exits in the middle of the line, as one with a limit on a line's length does.
+    let shell = ShellDir::new();
+    let _node = shell.node(r#"--worker 'it=echo {\"ready\":true} >&4; head -c 100 <&3; exit 3'"#);
+    for bytes in [1_000, 100_000] {
+        write(&shell, "large", &json!("x".repeat(bytes)).to_string());
+        let id = shell.run(0, r#"meshwork enqueue it "$(cat large)" --max-attempts 1"#);
+        assert_error(&ended(&shell, id.trim()), "the worker exited (exit status: 3)");
+    }
+}
+
+#[test]
 fn hung_worker_is_killed_on_timeout_and_replaced() {
     let python = Python::new("");
     let pid = python.pid();

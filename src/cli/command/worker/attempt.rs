@@ -42,7 +42,7 @@ pub(super) async fn run(
                 loan.ok_or_else(|| not_started("no worker is ready on this node".into()))?
             }
         };
-        worker.send(&line);
+        worker.start_job(&line);
         let error = tokio::select! {
             biased;
             () = &mut drained => {

@@ -40,6 +40,8 @@ pub(super) struct Worker {
     input: ChildStdin,
     /// The bytes that [`receive`](Self::receive) has yet to write to `input`.
     unsent: Vec<u8>,
+    /// The number of bytes that were queued for the current job, including its cancel line.
+    job_bytes: usize,
     /// A stream keeps a partly read line if a read is cancelled.
     lines: BoxStream<'static, io::Result<Vec<u8>>>,
     is_cancellable: bool,
@@ -60,7 +62,10 @@ impl Worker {
             Some((read.map(|()| line), replies))
         });
         let lines = lines.fuse().boxed();
-        Ok((Self { group, input, unsent: Vec::new(), lines, is_cancellable: false }, log))
+        Ok((
+            Self { group, input, unsent: Vec::new(), job_bytes: 0, lines, is_cancellable: false },
+            log,
+        ))
     }
 
     /// Waits until the worker reports that it is ready. This is cancel safe.
@@ -70,8 +75,14 @@ impl Worker {
         Ok(())
     }
 
-    /// Queues a line for the worker.
-    pub(super) fn send(&mut self, line: &[u8]) {
+    /// Queues the line of a new job.
+    pub(super) fn start_job(&mut self, line: &[u8]) {
+        self.job_bytes = 0;
+        self.send(line);
+    }
+
+    fn send(&mut self, line: &[u8]) {
+        self.job_bytes += line.len();
         self.unsent.extend_from_slice(line);
     }
 
@@ -110,11 +121,11 @@ impl Worker {
         }
     }
 
-    /// Kills the worker. Returns `false` if it has certainly not read its last line.
+    /// Kills the worker. Returns `false` if it has certainly read no part of its current job.
     pub(super) fn kill(mut self) -> bool {
         self.group.kill();
-        // A streaming parser may leave the line break unread.
-        self.unsent.len() as u64 + process_group::unread_bytes(&self.input) <= 1
+        // A partly read job counts, because its size may be the reason that the worker failed.
+        self.unsent.len() as u64 + process_group::unread_bytes(&self.input) < self.job_bytes as u64
     }
 
     /// Closes the input of an idle worker, and waits until it has exited.
