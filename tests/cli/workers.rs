@@ -131,6 +131,16 @@ fn each_kind_of_reply_has_its_effect_and_keeps_the_worker() {
 }
 
 #[test]
+fn long_error_keeps_its_beginning_and_its_end() {
+    let code = "send(error='Traceback:' + '世' * 5000 + 'ValueError')";
+    let python = Python::new("");
+    let job =
+        python.ended(&python.enqueue(code, "--max-attempts 2 --backoff 1ms --backoff-max 1ms"));
+    let (head, tail) = ("世".repeat(508), "世".repeat(680));
+    assert_eq!(job["error"], format!("Traceback:{head}\n…\n{tail}ValueError (attempt 2 of 2)"));
+}
+
+#[test]
 fn worker_reports_progress_and_emits_output() {
     let python = Python::new("");
     let code = "send(progress={'done': 1, 'total': 3, 'note': 'thinking'})\nwait_for('go')\n\

@@ -10,6 +10,11 @@ use serde_json::value::RawValue;
 use crate::cli::command::job;
 use crate::prelude::*;
 
+/// How many leading and trailing bytes of a long error are kept. Together with the number of the
+/// attempt, they fit the 4 KiB limit of an error.
+const ERROR_HEAD_BYTES: usize = 1536;
+const ERROR_TAIL_BYTES: usize = 2048;
+
 #[derive(Serialize)]
 struct Request<'a> {
     id: &'a str,
@@ -118,6 +123,7 @@ impl Reply {
             (None, Some(item), None, None, None) => Self::Output(item),
             (None, None, Some(result), None, None) => Self::Finished(Ok(result)),
             (None, None, None, Some(error), None) => {
+                let error = shorten(error);
                 failed(match (is_permanent, it.retry_after_ms) {
                     (false, None) => JobError::retry(error),
                     (false, Some(ms)) => JobError::retry_after(delay("retry_after_ms", ms)?, error),
@@ -135,6 +141,16 @@ impl Reply {
             }
         })
     }
+}
+
+/// Removes the middle of a long error. A Python traceback names its exception last, and the stack
+/// traces of most other languages name it first.
+fn shorten(mut error: String) -> String {
+    let tail = error.floor_char_boundary(error.len().saturating_sub(ERROR_TAIL_BYTES));
+    if tail > ERROR_HEAD_BYTES {
+        error.replace_range(error.floor_char_boundary(ERROR_HEAD_BYTES)..tail, "\n…\n");
+    }
+    error
 }
 
 fn delay(field: &str, ms: f64) -> Result<Duration, String> {
