@@ -152,6 +152,20 @@ fn worker_reports_progress_and_emits_output() {
 }
 
 #[test]
+fn nulls_and_fractions_in_replies_keep_the_worker() {
+    let python = Python::new("");
+    let pid = python.pid();
+    let code = "send(progress={'done': 1, 'total': None, 'note': None})\nsend(progress={'note': 'a'})\n\
+                send(progress={'done': 33.9, 'total': 100.0})\nwait_for('go')\nsend(result=1, error=None)";
+    let id = python.enqueue(code, "--max-attempts 1");
+    python.until_shown(&id, r#""done":33,"#);
+    python.shell.run(0, "touch go");
+    assert_eq!(python.ended(&id)["result"], 1);
+    assert_eq!(python.run("send(result=None, error='no')")["error"], "no");
+    assert_eq!(python.pid(), pid);
+}
+
+#[test]
 fn invalid_line_fails_the_attempt_and_replaces_the_worker() {
     let python = Python::new("");
     for (code, error) in [

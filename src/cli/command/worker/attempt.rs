@@ -8,7 +8,7 @@ use actix_rt::time::sleep;
 use futures_util::FutureExt;
 use serde_json::value::RawValue;
 
-use super::messages::{self, Progress, Reply};
+use super::messages::{self, Reply};
 use super::pool::{Loan, Loss, Pool};
 use super::process::{Worker, WorkerError};
 use crate::cli::command::drain;
@@ -86,7 +86,7 @@ async fn final_reply(worker: &mut Worker, id: &str, cx: &JobContext) -> Result<O
         };
         match line.and_then(|line| Reply::decode(&line, id).map_err(WorkerError::InvalidLine)) {
             Ok(Reply::Finished(outcome)) => return Ok(outcome),
-            Ok(Reply::Progress(Progress { done, total, note })) => cx.progress(done, total, note),
+            Ok(Reply::Progress(progress)) => progress.report(cx),
             Ok(Reply::Output(item)) => cx.emit(&item).await?,
             Err(error @ WorkerError::LongLine) => return Err(JobError::permanent(error)),
             Err(error) => return Err(JobError::retry(error)),

@@ -74,13 +74,20 @@ pub(super) enum Reply {
     Finished(Result<Box<RawValue>, JobError>),
 }
 
+/// A progress report. It accepts fractions and nulls, because a rejected line costs the job an attempt
+/// and the worker a restart.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Progress {
-    pub(super) done: u64,
-    #[serde(default)]
-    pub(super) total: u64,
-    #[serde(default)]
-    pub(super) note: String,
+    done: Option<f64>,
+    total: Option<f64>,
+    note: Option<String>,
+}
+
+impl Progress {
+    pub(super) fn report(self, cx: &JobContext) {
+        let whole = |count: Option<f64>| count.unwrap_or(0.0) as u64;
+        cx.progress(whole(self.done), whole(self.total), self.note.unwrap_or_default());
+    }
 }
 
 /// The fields of all replies. A `RawValue` cannot be part of an untagged enum.
@@ -118,7 +125,9 @@ impl Reply {
             return Err("`permanent` and `retry_after_ms` require `error`".into());
         }
         let failed = |error| Self::Finished(Err(error));
-        Ok(match (it.progress, it.output, it.result, it.error, it.snooze_ms) {
+        // A worker that serializes a struct sends `"result": null` with its error.
+        let result = it.result.filter(|result| it.error.is_none() || result.get() != "null");
+        Ok(match (it.progress, it.output, result, it.error, it.snooze_ms) {
             (Some(progress), None, None, None, None) => Self::Progress(progress),
             (None, Some(item), None, None, None) => Self::Output(item),
             (None, None, Some(result), None, None) => Self::Finished(Ok(result)),
