@@ -82,6 +82,17 @@ fn example_of_the_manual_returns_results_and_errors() {
 }
 
 #[test]
+fn example_of_the_manual_can_use_multiprocessing() {
+    let load = "import multiprocessing as mp; child = mp.get_context('spawn').Process(); \
+                child.start(); child.join(); print('child exited with', child.exitcode)";
+    let shell = ShellDir::new();
+    write(&shell, "worker.py", &EXAMPLE.replace("# Load your model here.", load));
+    let _node = shell.node("--worker 'count=python3 worker.py'");
+    shell.until("grep 'child exited with' log");
+    shell.run(0, "grep 'child exited with 0' log");
+}
+
+#[test]
 fn job_line_describes_the_attempt() {
     let python = Python::with("MESHWORK_KEYS=none", "");
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
