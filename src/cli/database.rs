@@ -23,7 +23,7 @@ const VARIABLE: &str = "MESHWORK_STORE";
 const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
 /// The environment variable for the setting `payload_key_file`, which applies to both commands and
 /// nodes.
-const PAYLOAD_KEY_FILE_VARIABLE: &str = "MESHWORK_PAYLOAD_KEY_FILE";
+pub(crate) const PAYLOAD_KEY_FILE_VARIABLE: &str = "MESHWORK_PAYLOAD_KEY_FILE";
 
 /// The default SQLite file of nodes and commands.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";
@@ -75,7 +75,10 @@ impl DatabaseFlags<'_> {
     fn payload_keys(self) -> Result<Option<PayloadKeys>, String> {
         let (source, file) = match self.payload_key_file {
             Some(file) => ("--payload-key-file", Some(file.into())),
-            None => (PAYLOAD_KEY_FILE_VARIABLE, std::env::var_os(PAYLOAD_KEY_FILE_VARIABLE)),
+            None => {
+                let file = std::env::var_os(PAYLOAD_KEY_FILE_VARIABLE);
+                (PAYLOAD_KEY_FILE_VARIABLE, file.filter(|file| !file.is_empty()))
+            }
         };
         let keys = file.filter(|file| file != "none").map(read_payload_key_file).transpose();
         keys.map_err(|error| error.to_string().replacen("payload_key_file", source, 1))

@@ -209,7 +209,7 @@ pub(crate) struct Setup {
     pub(crate) cancel_grace: Duration,
     /// The store's notices about jobs that were enqueued without a node.
     pub(crate) notices: Option<Notices>,
-    /// The handlers that currently lack a database connection, or `None` if no handler needs one.
+    /// The handlers that currently lack a database connection or a worker, or `None` if no handler needs one.
     pub(crate) unready: Option<UnreadyHandlers>,
 }
 

@@ -5,6 +5,7 @@ mod commands;
 mod demo;
 #[cfg(target_os = "linux")]
 mod doctor;
+mod erase;
 mod failure_log;
 mod hints;
 mod import;

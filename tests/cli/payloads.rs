@@ -24,6 +24,17 @@ fn node_and_commands_share_the_payload_key() {
 }
 
 #[test]
+fn jobs_that_a_command_enqueues_are_encrypted_with_the_key_of_its_node() {
+    let dir = ShellDir::new();
+    dir.run(0, "meshwork keygen --out payload.key");
+    dir.run(0, r#"echo 'meshwork enqueue later 1234567890123 && touch done' > job.sh"#);
+    let _node = dir.node("--payload-key-file payload.key --run 'first=sh job.sh > /dev/null'");
+    dir.run(0, "MESHWORK_PAYLOAD_KEY_FILE= meshwork enqueue first");
+    dir.until("test -e done");
+    dir.run(1, "grep 1234567890123 meshwork.db meshwork.db-wal");
+}
+
+#[test]
 fn unusable_payload_key_file_is_named_in_the_error() {
     let dir = ShellDir::new();
     dir.run(0, "meshwork migrate && meshwork keygen > open && chmod 644 open");

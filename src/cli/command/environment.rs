@@ -1,10 +1,12 @@
 //! Sets the environment variables of commands.
 
+use std::path::Path;
 use std::process::Stdio;
 
 use tokio::process::Command;
 
 use super::job;
+use crate::cli::database::PAYLOAD_KEY_FILE_VARIABLE;
 use crate::cli::process_group;
 use crate::{JobContext, Tenant};
 
@@ -28,7 +30,8 @@ pub(crate) fn or_running_tenant(named: Option<Tenant>) -> Result<Option<Tenant>,
 }
 
 /// Returns a command that runs `script` for the jobs of `kind`, with a pipe for each standard stream.
-pub(super) fn shell(script: &str, kind: &str) -> Command {
+/// It gets the node's `payload_key_file`, or else the jobs that it enqueues would be stored in plain text.
+pub(super) fn shell(script: &str, kind: &str, payload_key_file: Option<&Path>) -> Command {
     let mut shell = process_group::shell(script);
     shell.env_remove("MESHWORK_KEYS");
     for name in SYSTEMD_VARIABLES {
@@ -36,6 +39,7 @@ pub(super) fn shell(script: &str, kind: &str) -> Command {
     }
     shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     shell.env("JOB_KIND", kind);
+    shell.envs(payload_key_file.map(|file| (PAYLOAD_KEY_FILE_VARIABLE, file)));
     shell
 }
 

@@ -7,6 +7,7 @@ mod job;
 mod per_job;
 mod worker;
 
+use std::path::{Path, absolute};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,13 +32,16 @@ impl ShellCommands {
     pub(crate) fn register(node: MeshBuilder, run: &RunSettings) -> (MeshBuilder, Self) {
         let grace = if run.is_empty() { Duration::ZERO } else { node.config.cancel_grace };
         let (drain, limit) = (Arc::<CommandDrain>::default(), run.timeout);
+        // A command may change its directory.
+        let key_file = node.config.payload_key_file.clone();
+        let key_file: Option<Arc<Path>> = key_file.map(|it| absolute(&it).unwrap_or(it).into());
         let node = run.commands.iter().fold(node, |node, run| {
-            let (command, drain) = (run.command.clone(), drain.clone());
+            let (command, drain) = ((run.command.clone(), key_file.clone()), drain.clone());
             let handler =
                 move |job, cx| per_job::attempt(command.clone(), limit, drain.clone(), job, cx);
             node.job_named(run.kind.as_str(), handler, job::options())
         });
-        let (node, workers) = Workers::register(node, run, &drain);
+        let (node, workers) = Workers::register(node, run, &drain, key_file.as_ref());
         (node, Self { drain, grace, workers })
     }
 

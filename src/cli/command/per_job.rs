@@ -5,6 +5,7 @@
 //! killed, and cannot block the attempt from finishing.
 
 use std::io;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,21 +35,21 @@ const FORWARD_LIMIT: Duration = Duration::from_secs(5);
 /// The delay before a job is retried if its process could not be spawned.
 const SPAWN_BACKOFF: Duration = Duration::from_secs(5);
 
-async fn spawn(command: &str, cx: &JobContext) -> io::Result<Group> {
-    let mut shell = environment::shell(command, cx.handler());
+async fn spawn(command: &str, key_file: Option<&Path>, cx: &JobContext) -> io::Result<Group> {
+    let mut shell = environment::shell(command, cx.handler(), key_file);
     environment::describe_job(&mut shell, cx);
     Group::spawn(shell).await
 }
 
 /// Runs one attempt in a new process.
 pub(super) async fn attempt(
-    command: Arc<str>,
+    (command, key_file): (Arc<str>, Option<Arc<Path>>),
     limit: Option<Duration>,
     drain: Arc<CommandDrain>,
     CommandJob(arguments): CommandJob,
     cx: JobContext,
 ) -> Result<Box<RawValue>, JobError> {
-    let spawned = spawn(&command, &cx).await;
+    let spawned = spawn(&command, key_file.as_deref(), &cx).await;
     let mut group = spawned.map_err(|error| {
         // A failure to spawn is the machine's fault, not the job's.
         tracing::warn!(

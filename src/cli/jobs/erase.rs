@@ -30,7 +30,7 @@ pub(crate) struct EraseArgs {
 
 /// Runs the command.
 pub(crate) fn run(EraseArgs { tenant, store }: &EraseArgs) -> ExitCode {
-    database::with_client(store.db.as_ref(), async |client| {
+    database::with_client(store.db.as_ref().into(), async |client| {
         let erased = client.erase_tenant(tenant).await?;
         let Erased { jobs, actors, schedules, .. } = erased;
         output::out(&if store.json {

@@ -6,9 +6,11 @@ use std::time::Duration;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::jobs::messages::Await;
 use meshwork_protocol::classify;
+use meshwork_protocol::envelope::Locked;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::redaction::DataKind;
+use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::{Describe, JobStatus};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -79,7 +81,10 @@ impl OutcomeBody {
         let cancelled = |why: &str| (JobStatus::Cancelled, None, Some(why.to_owned()));
         let (status, result, error) = match recorded {
             None => return self,
-            Some(Recorded::Succeeded(result)) => (JobStatus::Succeeded, Some(result), None),
+            Some(Recorded::Succeeded(result)) => match Locked::check(&result) {
+                Ok(()) => (JobStatus::Succeeded, Some(result), None),
+                Err(locked) => (JobStatus::Succeeded, None, Some(locked.to_string())),
+            },
             Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
                 (JobStatus::Dead, None, Some(error))
             }
@@ -139,5 +144,9 @@ pub(super) async fn read(call: ApiRequest) -> ApiResult {
     if let Some(waiter) = waiter {
         outcome = waiter.wait(outcome).await;
     }
-    ok(call.page.redact(outcome))
+    // A job that has succeeded has an error only if this node cannot decrypt its result.
+    match outcome.error.take_if(|_| outcome.status == JobStatus::Succeeded) {
+        Some(reason) => Err(StoreError::Encrypted(reason).into()),
+        None => ok(call.page.redact(outcome)),
+    }
 }

@@ -10,6 +10,7 @@ mod pool;
 mod process;
 mod supervisor;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use actix_rt::Arbiter;
@@ -37,6 +38,7 @@ impl Workers {
         mut node: MeshBuilder,
         run: &RunSettings,
         drain: &Arc<CommandDrain>,
+        key_file: Option<&Arc<Path>>,
     ) -> (MeshBuilder, Self) {
         let (unready, mut pools) = (watch::Sender::default(), Vec::new());
         let (size, limit) = (run.workers_per_kind(), run.timeout);
@@ -47,7 +49,13 @@ impl Workers {
             options = options.concurrency(size.into());
         }
         for run in &run.workers {
-            let pool = Arc::new(Pool::new(run.clone(), size, unready.clone(), drain.clone()));
+            let pool = Arc::new(Pool::new(
+                run.clone(),
+                size,
+                unready.clone(),
+                drain.clone(),
+                key_file.cloned(),
+            ));
             pools.push(pool.clone());
             let handler = move |job, cx| attempt::run(pool.clone(), limit, job, cx);
             node = node.job_named(run.kind.as_str(), handler, options.clone());

@@ -2,6 +2,7 @@
 //! ready.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(super) struct Pool {
     pub(super) run: RunSpec,
     pub(super) size: u16,
     pub(super) drain: Arc<CommandDrain>,
+    /// The node's file of payload keys.
+    pub(super) key_file: Option<Arc<Path>>,
     requests: mpsc::Sender<oneshot::Sender<Loan>>,
     borrowers: Mutex<mpsc::Receiver<oneshot::Sender<Loan>>>,
     /// The number of workers that are idle or busy. It changes only while `unready` is locked.
@@ -49,10 +52,20 @@ impl Pool {
         size: u16,
         unready: watch::Sender<BTreeSet<HandlerName>>,
         drain: Arc<CommandDrain>,
+        key_file: Option<Arc<Path>>,
     ) -> Self {
         unready.send_modify(|kinds| _ = kinds.insert(run.kind.clone()));
         let (requests, borrowers) = mpsc::channel(size.into());
-        Self { run, size, drain, requests, borrowers: borrowers.into(), ready: 0.into(), unready }
+        Self {
+            run,
+            size,
+            drain,
+            key_file,
+            requests,
+            borrowers: borrowers.into(),
+            ready: 0.into(),
+            unready,
+        }
     }
 
     /// Waits for an idle worker. Returns `None` once no worker has been ready for `patience`.

@@ -4,6 +4,7 @@
 //! do with the standard streams, they therefore cannot take a job or corrupt a reply.
 
 use std::io;
+use std::path::Path;
 use std::process::ExitStatus;
 
 use actix_rt::time::timeout;
@@ -49,10 +50,17 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Starts a worker. Also returns the pipe that has its stdout and stderr.
-    pub(super) async fn spawn(run: &RunSpec, index: u16) -> io::Result<(Self, ChildStderr)> {
+    pub(super) async fn spawn(
+        run: &RunSpec,
+        key_file: Option<&Path>,
+        index: u16,
+    ) -> io::Result<(Self, ChildStderr)> {
         let redirection = WORKER_REDIRECTION.ok_or(io::ErrorKind::Unsupported)?;
-        let mut shell =
-            environment::shell(&format!("{redirection} {}", run.command), run.kind.as_str());
+        let mut shell = environment::shell(
+            &format!("{redirection} {}", run.command),
+            run.kind.as_str(),
+            key_file,
+        );
         environment::describe_worker(&mut shell, index);
         let mut group = Group::spawn(shell).await?;
         let (input, replies, log) = group.take_pipes().expect("they are piped");

@@ -47,8 +47,9 @@ pub(super) async fn run(pool: &Pool, index: u16) {
 
 /// Runs one process. Returns `Ok` if the drain has stopped it.
 async fn run_process(pool: &Pool, index: u16) -> Result<(), Loss> {
-    let (worker, output) =
-        Worker::spawn(&pool.run, index).await.map_err(|e| lost(&e.into(), false))?;
+    let (worker, output) = Worker::spawn(&pool.run, pool.key_file.as_deref(), index)
+        .await
+        .map_err(|e| lost(&e.into(), false))?;
     let mut log = pin!(maybe_done(log_output(pool, index, output)));
     let mut serve = pin!(serve(pool, index, Box::new(worker)));
     let end = tokio::select! {
