@@ -167,6 +167,8 @@ mod manual {
     struct OperatingManaging;
     #[doc = include_str!("../docs/operating/monitoring.md")]
     struct OperatingMonitoring;
+    #[doc = include_str!("../docs/operating/tenants.md")]
+    struct OperatingTenants;
     #[doc = include_str!("../docs/operating/nodes.md")]
     struct OperatingNodes;
     #[doc = include_str!("../docs/operating/payloads.md")]

@@ -3,7 +3,6 @@
 
 pub mod audit;
 pub mod bounds;
-pub(crate) mod claim_loop;
 pub mod credit;
 pub mod deque;
 pub mod drain;

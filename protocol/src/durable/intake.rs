@@ -10,7 +10,7 @@ use std::time::Duration;
 use indexmap::IndexMap;
 
 use super::bounds::MESSAGE_WAIT;
-use crate::dispatch::claim_loop::{ClaimLoop, ClaimReply, FollowUp, SentClaim};
+use crate::dispatch::deque::claim_loop::{ClaimLoop, ClaimReply, FollowUp, SentClaim};
 use crate::dispatch::host_event::MeshView;
 use crate::dispatch::notice::Notice;
 use crate::dispatch::polling::{Fill, PollConfig};

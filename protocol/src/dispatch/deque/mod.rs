@@ -11,6 +11,7 @@ pub(crate) mod affinity;
 mod budget;
 mod capacity;
 mod chunk_buffer;
+pub(crate) mod claim_loop;
 mod dispatcher;
 mod exclusions;
 #[cfg(test)]

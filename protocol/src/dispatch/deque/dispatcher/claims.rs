@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::{ClaimInFlight, ClaimPurpose, Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
 use crate::dispatch::bounds::DEQUE_CAPACITY_MAX;
-use crate::dispatch::claim_loop::{ClaimReply, FollowUp, SentClaim};
+use crate::dispatch::deque::claim_loop::{ClaimReply, FollowUp, SentClaim};
 use crate::dispatch::executor;
 use crate::dispatch::polling::{ClaimTrigger, Fill};
 use crate::fair::ClaimFilter;

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::deque::affinity::ReservedJobs;
-use super::deque::permits::PermitTracker;
-use super::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
-use super::roles::Roles;
+use super::affinity::ReservedJobs;
+use super::permits::PermitTracker;
 use crate::bounds::RIVAL_CHECK;
+use crate::dispatch::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
+use crate::dispatch::roles::Roles;
 use crate::fair::ClaimFilter;
 use crate::id::NodeId;
 use crate::job::ClaimedJob;
