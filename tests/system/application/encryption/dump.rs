@@ -143,7 +143,7 @@ async fn statements(db: &Database, mesh: &Mesh, key: &[u8]) {
     match db {
         Database::Sqlite(own, _) => {
             let it =
-                keys.iter().fold(SqliteStatement::new(job()).unwrap(), |it, k| it.encrypted(k));
+                keys.iter().fold(SqliteStatement::new(job()).unwrap(), SqliteStatement::encrypted);
             own.execute(it.sql(), [it.parameter()]).unwrap();
             let it = SignalStatement::sqlite(signal).unwrap();
             let it = keys.iter().fold(it, SignalStatement::encrypted);
