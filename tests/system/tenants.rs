@@ -9,6 +9,7 @@ use meshwork::periodic::Schedule;
 use meshwork::prelude::*;
 use meshwork::{Client, MeshBuilder, Tenant};
 use meshwork_actors::admin::Admin;
+use meshwork_protocol::store::inspect::search::{Scan, Walk};
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
@@ -167,6 +168,23 @@ async fn page_of_runs_has_only_the_top_level_jobs_of_its_tenant() {
         assert_eq!(render.progress.as_ref().map(|it| (it.done, it.total)), Some((1, 2)));
         assert!(matches!(order.waits_for[..], [WaitReason::Snooze { .. }]), "{order:?}");
         assert_eq!(second.next, None);
+        mesh.shutdown(Duration::ZERO).await;
+    }
+}
+
+#[test_macros::actix]
+async fn scan_for_a_rare_tenant_reads_no_job_of_other_tenants() {
+    let folder = tempfile::tempdir().unwrap();
+    for database in Database::all(&folder).into_iter().skip(1) {
+        let mesh = node(database.store()).start().await.unwrap();
+        for tenant in ["rare", "large", "large", "default", "default"] {
+            mesh.call(Enqueue::new(&Echo(String::new())).tenant(tenant)).await.unwrap();
+        }
+        let client = Client::connect(database.store()).await.unwrap();
+        let scan = Walk::new(jobs_of(&"rare".parse().unwrap(), true), None).scan(9).unwrap();
+        let scanned = client.store().call(Scan { rows: 2, time: HOUR, ..scan }).await.unwrap();
+        assert_eq!((scanned.hits.len(), scanned.next), (1, None));
+        client.close().await;
         mesh.shutdown(Duration::ZERO).await;
     }
 }

@@ -40,7 +40,8 @@ struct JobBody<'a> {
     started_attempts: &'a [AttemptRecord],
     steps: &'a [StepRecord],
     mailbox: Vec<Value>,
-    waits_for: Vec<Value>,
+    #[serde(serialize_with = "meshwork_protocol::store::inspect::waits::with_texts")]
+    waits_for: &'a [WaitReason],
     prerequisites: Vec<Value>,
     more_prerequisites: bool,
     dependants: Vec<Value>,
@@ -183,7 +184,7 @@ fn body(stored: &JobWithRelations) -> JobBody<'_> {
         started_attempts,
         steps,
         mailbox: mailbox.iter().map(|entry| mail(entry, &traced_job.trace)).collect(),
-        waits_for: waits_for.iter().map(wait).collect(),
+        waits_for,
         prerequisites: related(prerequisites),
         more_prerequisites: prerequisites.len() > RELATED_MAX,
         dependants: related(dependants),
@@ -224,12 +225,6 @@ fn mail(entry: &MailRecord, trace: &Trace) -> Value {
     {
         object["state"] = json!(state);
     }
-    object
-}
-
-fn wait(wait: &WaitReason) -> Value {
-    let mut object = json!(wait);
-    object["text"] = wait.to_string().into();
     object
 }
 

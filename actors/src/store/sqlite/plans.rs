@@ -143,7 +143,16 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
         (SUCCEED, by_id.to_vec()),
         (RETRY, by_id.to_vec()),
         (GIVE_UP, by_id.to_vec()),
-        (SNOOZE, by_id.to_vec()),
+        (
+            SNOOZE,
+            vec![
+                by_id[0],
+                "SCALAR SUBQUERY 2",
+                by_id[2],
+                "CORRELATED SCALAR SUBQUERY 1",
+                "SEARCH meshwork_steps USING COVERING INDEX meshwork_changed_steps (job=?)",
+            ],
+        ),
         (DEAD_LETTER, by_id.to_vec()),
         (REQUEUE, vec![by_seq]),
         (RUNNING, by_id.to_vec()),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use indexmap::IndexMap;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::jobs::JobSummary;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
@@ -87,6 +87,20 @@ pub enum WaitReason {
         /// The node's reason.
         obstacle: Obstacle,
     },
+}
+
+/// Serializes each reason with a further field `text`, which describes it for people.
+///
+/// # Errors
+/// Returns the serializer's error.
+pub fn with_texts<S: Serializer>(waits: &[WaitReason], to: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Described<'a> {
+        #[serde(flatten)]
+        wait: &'a WaitReason,
+        text: String,
+    }
+    to.collect_seq(waits.iter().map(|wait| Described { wait, text: wait.to_string() }))
 }
 
 impl WaitReason {

@@ -122,7 +122,7 @@ impl Dispatcher {
                     self.effects.push_back(Effect::Quarantine(change));
                 }
                 quarantine::Effect::Open => {
-                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles)
+                    self.claim_loop.poller.nudged(now, Nudge::WAKE, &self.roles);
                 }
                 quarantine::Effect::Hold => {
                     let quarantine = &self.exclusions.quarantine;

@@ -15,7 +15,7 @@ use crate::options::EnqueueOptions;
 use crate::store::inspect::bounds::LIST_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};
-use crate::store::inspect::waits::WaitReason;
+use crate::store::inspect::waits::{WaitReason, with_texts};
 use crate::store::jobs::bulk::BulkAction;
 use crate::store::request::Request;
 
@@ -79,7 +79,7 @@ pub struct FoundJob {
     pub waiting: Option<String>,
     /// The reasons why the job cannot start, apart from its due time and a free slot. Only a search
     /// fills this in.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "with_texts")]
     pub waits_for: Vec<WaitReason>,
     /// The handler's latest report of its progress. Only a search fills this in.
     #[serde(skip_serializing_if = "Option::is_none")]
