@@ -279,6 +279,12 @@ async fn plant(Shop { api, mesh, .. }: &Shop) {
     }
     shows("GET /singletons", "singleton").await;
     describes_without("GET /overview", "unreadable").await;
+    // A node reports only its last error, and the undecodable jobs above keep failing without a marker.
+    let pause = "250ms";
+    api.enqueue(
+        json!({ "handler": "fail", "arguments": "stderr", "backoff": pause, "backoff_max": pause }),
+    )
+    .await;
     shows("GET /nodes", "").await;
 }
 
