@@ -24,7 +24,7 @@ use crate::store::health::log_if_gone;
 const LOCKED_KEY_PAUSE: Duration = Duration::from_millis(2);
 
 const SET_ASIDE: &str = "
-    UPDATE meshwork.job_states s SET state = {DEAD}, error = u.error, finished_ms = c.unix_ms
+    UPDATE ONLY meshwork.job_states s SET state = {DEAD}, error = u.error, finished_ms = c.unix_ms
     FROM unnest($1, $2) u(id, error), meshwork.clock() c WHERE s.id = u.id AND s.state + 0 = {CLAIMED}
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 

@@ -1,12 +1,12 @@
 //! Builds the call of `meshwork.exchange` for a batch of requests.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use indexmap::IndexMap;
-use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
 use meshwork_protocol::store::FinishedAttempt;
 use meshwork_protocol::store::jobs::attempts::AttemptDetails;
@@ -60,6 +60,7 @@ impl ClaimColumns {
 #[derive(Default)]
 struct CompletionColumns<'a> {
     claims: ClaimColumns,
+    listed: HashSet<Claim>,
     states: Vec<i16>,
     delays_ms: Vec<i64>,
     aheads_ms: Vec<Option<i64>>,
@@ -85,7 +86,9 @@ impl<'a> CompletionColumns<'a> {
             Disposition::Snoozed { delay, .. } => (JobState::Scheduled, *delay, true),
             Disposition::GivenUp { delay, .. } => (JobState::Failed, *delay, true),
         };
-        self.claims.push(claim);
+        // Only the first result of a claim counts. No job runs with the token 0.
+        let is_first = self.listed.insert(*claim);
+        self.claims.push(&Claim { token: FencingToken(claim.token.0 * u64::from(is_first)), ..*claim });
         self.states.push(state.number().into());
         self.delays_ms.push(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX));
         self.aheads_ms.push(run.map(|it| it.ahead_ms.into()));

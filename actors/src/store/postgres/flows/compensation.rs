@@ -13,7 +13,7 @@ use crate::store::postgres::task::{Task, count};
 
 /// A flow that has not been settled yet has registered compensations in place of undo waits.
 const IS_KEY_UNWINDING: &str = "
-    SELECT FROM meshwork.job_states s
+    SELECT FROM ONLY meshwork.job_states s
     WHERE s.unique_of = $1 AND s.tenant = $2 AND s.unique_key = $3 AND s.state IN ({DEAD}, {CANCELLED}) AND s.has_steps AND (
         EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = s.id OFFSET 0)
         OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND {IS_COMPENSATION(m.source)} AND m.ready_ms IS NULL OFFSET 0)
@@ -31,7 +31,7 @@ impl Read for IsKeyUnwinding {
 
 const DROP_COMPENSATIONS: &str = "
     WITH RECURSIVE family(id) AS (
-        SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY ($1) AND s.state + 0 NOT IN ({FINISHED})
+        SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = ANY ($1) AND s.state + 0 NOT IN ({FINISHED})
         UNION SELECT m.child FROM family f JOIN meshwork.mail m ON m.job = ANY (ARRAY[f.id]) WHERE m.is_attached
     )
     DELETE FROM meshwork.mail m

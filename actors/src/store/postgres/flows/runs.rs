@@ -26,7 +26,7 @@ const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) 
 const IS_FENCED: &str = "SELECT set_config('meshwork.is_fenced', 'on', true)";
 const ADD_NOTES: &str = "
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result)
-    SELECT s.id, s.token, meshwork.unix_ms(), s.attempts, $3, $4 FROM meshwork.job_states s
+    SELECT s.id, s.token, meshwork.unix_ms(), s.attempts, $3, $4 FROM ONLY meshwork.job_states s
     WHERE s.id = $1 AND coalesce(s.run, 1) = $2 AND s.state + 0 IN ({FAILED}, {DEAD}, {CANCELLED})
         AND EXISTS (SELECT FROM meshwork.steps o WHERE o.job = $1)
         AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = $1 AND o.name = $3)

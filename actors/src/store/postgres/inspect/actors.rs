@@ -18,7 +18,7 @@ const KEYS: &str = r#"
     WITH RECURSIVE k(tenant, key, is_message, next, nth) AS (
         SELECT $1 COLLATE "C", NULL::text COLLATE "C", false, $2 COLLATE "C", 0
         UNION ALL SELECT n.*, n.serial_key || chr(1), k.nth + 1 FROM k CROSS JOIN LATERAL (
-            SELECT s.tenant, s.serial_key, s.is_message IS TRUE FROM meshwork.job_states s
+            SELECT s.tenant, s.serial_key, s.is_message IS TRUE FROM ONLY meshwork.job_states s
             WHERE (s.tenant, s.serial_key) >= (k.tenant, k.next) AND s.serial_key IS NOT NULL AND s.state IN ({UNFINISHED})
             ORDER BY s.tenant, s.serial_key, s.due_by & {BEHIND}, s.seq LIMIT 1
         ) n WHERE k.nth < $3
@@ -38,7 +38,7 @@ const ACTORS: &str = "
         ) a ON true
     ) a CROSS JOIN LATERAL (
         SELECT count(*) AS messages, (array_agg(s.id))[1] AS first, (array_agg(s.id))[2:$5] AS following FROM (
-            SELECT s.id FROM meshwork.job_states s WHERE s.tenant = a.tenant AND s.serial_key = a.key AND s.state IN ({UNFINISHED})
+            SELECT s.id FROM ONLY meshwork.job_states s WHERE s.tenant = a.tenant AND s.serial_key = a.key AND s.state IN ({UNFINISHED})
             ORDER BY s.due_by & {BEHIND}, s.seq LIMIT $3
         ) s
     ) m CROSS JOIN LATERAL (

@@ -54,7 +54,7 @@ macro_rules! rows {
     ($($where:literal),*) => {
         concat!(
             "SELECT s.id, s.seq, s.handler, s.state, s.started, s.due_by, s.due_ms, s.queue, s.tenant, s.limit_key
-            FROM meshwork.job_states s WHERE ",
+            FROM ONLY meshwork.job_states s WHERE ",
             $($where),*
         )
     };
@@ -98,13 +98,13 @@ const FRONTS: &str = tallies!(
         SELECT -32769, NULL::text COLLATE \"C\", NULL::uuid
         UNION ALL SELECT n.* FROM f CROSS JOIN LATERAL (
             (
-                SELECT s.priority::integer, s.tenant, s.id FROM meshwork.job_states s
+                SELECT s.priority::integer, s.tenant, s.id FROM ONLY meshwork.job_states s
                 WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane AND s.priority = f.priority AND s.tenant > f.tenant
                 ORDER BY s.tenant, s.due_ms LIMIT 1
             ) UNION ALL (
-                SELECT s.priority::integer, s.tenant, s.id FROM meshwork.job_states s
+                SELECT s.priority::integer, s.tenant, s.id FROM ONLY meshwork.job_states s
                 WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane AND s.priority = (
-                    SELECT p.priority FROM meshwork.job_states p
+                    SELECT p.priority FROM ONLY meshwork.job_states p
                     WHERE p.state = {QUEUED} AND p.handler + 0 = l.lane AND p.priority > f.priority
                     ORDER BY p.priority LIMIT 1
                 ) ORDER BY s.tenant, s.due_ms LIMIT 1
@@ -121,7 +121,7 @@ const SAMPLE: &str = "
         1::bigint AS jobs, s.due_ms, u.seq AS first, u.seq AS last, j.handler AS name, c.*
     FROM c CROSS JOIN unnest($1::bigint[]) u(seq)
     CROSS JOIN LATERAL (SELECT id, handler FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j
-    CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id AND state + 0 NOT IN ({SUCCEEDED}, {CANCELLED}) OFFSET 0) s";
+    CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = j.id AND state + 0 NOT IN ({SUCCEEDED}, {CANCELLED}) OFFSET 0) s";
 
 const ARRIVALS: &str = "
     SELECT u.seq, j.queue, j.enqueued_ms FROM unnest($1::bigint[]) u(seq)
@@ -131,9 +131,9 @@ const ARRIVALS: &str = "
 /// lane yet.
 const LANES: &str = "
     SELECT h.seq, h.name, h.queue,
-        (SELECT true FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
+        (SELECT true FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
             ORDER BY s.priority DESC LIMIT 1) IS NOT NULL,
-        (SELECT true FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
+        (SELECT true FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
             ORDER BY s.due_by LIMIT 1) IS NOT NULL
     FROM (
         SELECT 0 AS seq, NULL AS name, '' AS queue WHERE $1 < 0

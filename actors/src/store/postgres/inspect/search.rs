@@ -178,7 +178,7 @@ const SET_ASIDE: &str = scan!(
     "0",
     "0",
     by_state!(
-        "(SELECT * FROM meshwork.job_states WHERE state >= {FAILED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
+        "(SELECT * FROM ONLY meshwork.job_states WHERE state >= {FAILED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
     )
 );
 const SET_ASIDE_OLDEST_FIRST: &str = scan!(
@@ -186,7 +186,7 @@ const SET_ASIDE_OLDEST_FIRST: &str = scan!(
     "0",
     "0",
     by_state!(
-        "(SELECT * FROM meshwork.job_states WHERE state >= {FAILED} AND seq > $8 ORDER BY seq LIMIT $1) s"
+        "(SELECT * FROM ONLY meshwork.job_states WHERE state >= {FAILED} AND seq > $8 ORDER BY seq LIMIT $1) s"
     )
 );
 const HELD: &str = scan!(
@@ -194,7 +194,7 @@ const HELD: &str = scan!(
     "0",
     "0",
     by_state!(
-        "(SELECT * FROM meshwork.job_states WHERE state = {CLAIMED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
+        "(SELECT * FROM ONLY meshwork.job_states WHERE state = {CLAIMED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
     )
 );
 /// Reads only the index ranges of due jobs (bit 0 of `$9`) or of scheduled jobs (bit 1). A parked
@@ -215,7 +215,7 @@ const LATER: &str = scan!(
         ) k
         CROSS JOIN LATERAL (SELECT h.seq = $4 AND k.due_by = $5 AND $7 <= k.until_ms AS is_begun) p
         CROSS JOIN LATERAL (
-            SELECT * FROM meshwork.job_states s
+            SELECT * FROM ONLY meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.lane AND s.due_by = k.due_by AND s.due_ms > k.after_ms
                 AND (s.due_ms, s.seq) < (
                     CASE WHEN p.is_begun THEN $7 ELSE k.until_ms END,
@@ -231,12 +231,12 @@ const QUEUED: &str = scan!(
     "-s.priority::integer",
     by_lane!(
         "(
-            SELECT * FROM meshwork.job_states s
+            SELECT * FROM ONLY meshwork.job_states s
             WHERE h.seq = $4 AND s.state = {QUEUED} AND s.handler + 0 = h.lane AND s.priority = -$5
                 AND (s.tenant, s.due_ms, s.seq) < ($6, $7, $8)
             ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
         ) UNION ALL (
-            SELECT * FROM meshwork.job_states s
+            SELECT * FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = h.lane AND s.priority > CASE WHEN h.seq = $4 THEN -$5 ELSE -32769 END
             ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC LIMIT $1
         )"
@@ -254,14 +254,14 @@ const KEYED: &str = scan!(
             WITH RECURSIVE pairs AS (
                 SELECT split_part($6, ' ', 1) COLLATE \"C\" AS unique_of, split_part($6, ' ', 2) COLLATE \"C\" AS tenant, NULL::uuid AS id
                 UNION ALL SELECT n.* FROM pairs p CROSS JOIN LATERAL (
-                    SELECT k.unique_of, k.tenant, k.id FROM meshwork.job_states k
+                    SELECT k.unique_of, k.tenant, k.id FROM ONLY meshwork.job_states k
                     WHERE k.unique_key IS NOT NULL AND k.state IN ({UNFINISHED}) AND (k.unique_of, k.tenant) > (p.unique_of, p.tenant)
                     ORDER BY k.unique_of, k.tenant LIMIT 1
                 ) n
             )
             SELECT s.* FROM pairs p CROSS JOIN LATERAL (
                 SELECT * FROM meshwork.job_states WHERE id = coalesce((
-                    SELECT k.id FROM meshwork.job_states k
+                    SELECT k.id FROM ONLY meshwork.job_states k
                     WHERE k.unique_of = p.unique_of AND k.tenant = p.tenant AND k.unique_key = $25 AND k.state IN ({UNFINISHED})
                 ), p.id) OFFSET 0
             ) s WHERE p.id IS NOT NULL LIMIT $1

@@ -15,24 +15,24 @@ const STUCK: &str = "
         CASE WHEN {IS_UNREADABLE(s.error, $1)} THEN s.error END, s.state = {DEAD},
         NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c))}
     FROM (
-        (SELECT s.*, false AS is_behind FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
+        (SELECT s.*, false AS is_behind FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
         UNION ALL SELECT f.*, false FROM c CROSS JOIN (
-            SELECT s.* FROM meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
+            SELECT s.* FROM ONLY meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
         ) f WHERE f.state = {FAILED} AND {NOT_DISTANT(f, c.steady_ms)}
         UNION ALL SELECT u.*, false FROM (SELECT job FROM meshwork.dead_undos ORDER BY job DESC LIMIT $7) d
-        CROSS JOIN LATERAL (SELECT s.* FROM meshwork.job_states s WHERE s.id = d.job OFFSET 0) u WHERE u.state = {DEAD}
+        CROSS JOIN LATERAL (SELECT s.* FROM ONLY meshwork.job_states s WHERE s.id = d.job OFFSET 0) u WHERE u.state = {DEAD}
         UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
             (
-                SELECT s.*, false FROM meshwork.job_states s
+                SELECT s.*, false FROM ONLY meshwork.job_states s
                 WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
             ) UNION ALL (
-                SELECT s.*, false FROM meshwork.job_states s
+                SELECT s.*, false FROM ONLY meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {MONOTONIC_CLOCK}
                     AND {IS_DISTANT(s, c.steady_ms)} ORDER BY s.due_ms LIMIT $4
             ) UNION ALL SELECT n.* FROM (
                 VALUES ({MONOTONIC_CLOCK}, {HALT_HORIZON(c.steady_ms)}), ({BEHIND} | {MONOTONIC_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
             ) r(due_by, until_ms) CROSS JOIN LATERAL (
-                SELECT s.*, r.due_by >= {BEHIND} FROM meshwork.job_states s
+                SELECT s.*, r.due_by >= {BEHIND} FROM ONLY meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = r.due_by
                     AND s.due_ms <= r.until_ms ORDER BY s.due_ms LIMIT $4
             ) n

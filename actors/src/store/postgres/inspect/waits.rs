@@ -27,7 +27,7 @@ const WAITS: &str = "
         SELECT coalesce(CASE WHEN f.due_by & {BEHIND} = {BEHIND} THEN (
             SELECT coalesce((SELECT w.job FROM meshwork.undo_waits w WHERE w.flow = k.flow ORDER BY w.nth, w.job LIMIT 1), k.flow)
             FROM meshwork.holds k WHERE k.tenant = s.tenant AND k.serial_key = s.serial_key ORDER BY k.flow LIMIT 1
-        ) END, f.id) FROM meshwork.job_states f
+        ) END, f.id) FROM ONLY meshwork.job_states f
         WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
         ORDER BY f.due_by & {BEHIND}, f.seq LIMIT 1
     ), s.id) END,
@@ -51,7 +51,7 @@ const WAITS: &str = "
         WHERE h.name = j.handler AND h.queue = 'default'
     ) THEN coalesce(j.queue, 'default') END AS unserved_queue
     FROM unnest($1) WITH ORDINALITY u(id, nth)
-    CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0) s
+    CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = u.id AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
     LEFT JOIN LATERAL (
         SELECT 0 AS scope, s.limit_key AS name WHERE s.due_by = {PARKED} AND s.state <> {QUEUED}

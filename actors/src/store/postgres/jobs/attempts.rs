@@ -14,10 +14,10 @@ use crate::store::postgres::task::{Task, count};
 const NOTE_PROGRESS: &str = "
     WITH runs AS MATERIALIZED (
         SELECT s.id, u.progress
-        FROM unnest($1, $2, $3) u(id, token, progress) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        FROM unnest($1, $2, $3) u(id, token, progress) JOIN ONLY meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
         WHERE s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED
     )
-    UPDATE meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
+    UPDATE ONLY meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
 
 impl Task for NoteProgress {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {

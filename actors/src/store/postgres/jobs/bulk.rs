@@ -25,7 +25,7 @@ use crate::store::postgres::task::{Task, change};
 
 /// Waits for the job's row lock if `$1` contains exactly one job.
 const AWAIT_SINGLE: &str = "
-    SELECT 1 FROM meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
+    SELECT 1 FROM ONLY meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
 /// Like [`AWAIT_SINGLE`], for a finished job and with the stronger lock that a deletion needs.
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT FROM meshwork.job_states
@@ -37,7 +37,7 @@ const RUN_NOW: &str = "
     early AS MATERIALIZED (
         SELECT s.id, s.has_steps, s.state = {SCHEDULED} AS may_sleep,
             s.due_ms - (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c) AS snooze_ms
-        FROM meshwork.job_states s
+        FROM ONLY meshwork.job_states s
         WHERE s.id = ANY ($1) AND s.state + 0 IN ({SCHEDULED}, {FAILED}) AND s.due_by < {BEHIND}
             AND (NOT $2 OR ({IS_HALTED(s, (SELECT steady_ms FROM c))}) IS TRUE)
             AND s.due_ms > (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
@@ -52,12 +52,12 @@ const RUN_NOW: &str = "
         WHERE e.has_steps AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms > (SELECT steady_ms FROM c)
             AND (w.result IS NOT NULL OR e.may_sleep AND w.wake_ms - (SELECT steady_ms FROM c) <= skipped.ms)
     )
-    UPDATE meshwork.job_states SET due_by = {MONOTONIC_CLOCK}, due_ms = (SELECT steady_ms FROM c)
+    UPDATE ONLY meshwork.job_states SET due_by = {MONOTONIC_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
 const CANCEL_UNSTARTED: &str = "
-    UPDATE meshwork.job_states s SET {CANCEL(false, (SELECT unix_ms FROM meshwork.clock()))}, {END_SNOOZE}
+    UPDATE ONLY meshwork.job_states s SET {CANCEL(false, (SELECT unix_ms FROM meshwork.clock()))}, {END_SNOOZE}
     WHERE s.id = ANY (ARRAY(
-        SELECT u.id FROM meshwork.job_states u
+        SELECT u.id FROM ONLY meshwork.job_states u
         WHERE u.id = ANY ($1) AND (u.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OR u.state + 0 = {CLAIMED} AND u.started IS NULL)
         FOR NO KEY UPDATE SKIP LOCKED
     ))

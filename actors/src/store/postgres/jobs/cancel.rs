@@ -16,7 +16,7 @@ use crate::store::postgres::task::{Task, change};
 /// Cancels jobs that are not running, and marks running jobs for cancellation. Returns the node of
 /// each running job.
 const CANCEL: &str = "
-    UPDATE meshwork.job_states s SET {CANCEL(s.started IS NOT NULL, c.unix_ms)}, {END_SNOOZE}
+    UPDATE ONLY meshwork.job_states s SET {CANCEL(s.started IS NOT NULL, c.unix_ms)}, {END_SNOOZE}
     FROM meshwork.clock() c WHERE s.id = ANY ($1) AND s.state + 0 IN ({UNFINISHED})
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner)";
 

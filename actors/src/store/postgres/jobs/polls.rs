@@ -17,9 +17,9 @@ use crate::store::postgres::task::Task;
 const UNSERVED: &str = "
     SELECT h.name, sum((
         SELECT count(*) FROM (
-            SELECT FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
+            SELECT FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
                 AND coalesce(s.queue, 'default') <> ALL (served.queues)
-            UNION ALL SELECT FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
+            UNION ALL SELECT FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
                 AND coalesce(s.queue, 'default') <> ALL (served.queues)
             LIMIT CASE WHEN h.name = ANY ($2) THEN 1 END
         ) waiting

@@ -37,16 +37,16 @@ impl Task for SetPaused {
 const QUEUES: &str = "
     SELECT queue, sum(waiting)::bigint, max(since_ms) FROM (
         SELECT h.queue, (
-            SELECT count(*) FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
+            SELECT count(*) FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
         ) + (
-            SELECT count(*) FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
+            SELECT count(*) FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq
         ) AS waiting, NULL::bigint AS since_ms
         FROM meshwork.handlers h WHERE h.queue NOT IN ('', ' ')
         UNION ALL SELECT coalesce(w.queue, 'default'), 1, NULL FROM (
             SELECT seq FROM meshwork.handlers WHERE queue IN ('', ' ') UNION ALL SELECT 0
         ) h CROSS JOIN LATERAL (
-            SELECT s.queue FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
-            UNION ALL SELECT s.queue FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq OFFSET 0
+            SELECT s.queue FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
+            UNION ALL SELECT s.queue FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq OFFSET 0
         ) w
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
@@ -57,8 +57,8 @@ const WAS_QUEUE_USED: &str = "
     SELECT CASE
         WHEN $1::text = 'default' OR EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = $1) THEN true
         WHEN EXISTS (
-            SELECT FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = 0 AND s.queue = $1
-            UNION ALL SELECT FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = 0 AND s.queue = $1
+            SELECT FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = 0 AND s.queue = $1
+            UNION ALL SELECT FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = 0 AND s.queue = $1
         ) THEN true
         WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue IN ('', ' ')) THEN false
         ELSE EXISTS (SELECT FROM meshwork.job_states s WHERE s.queue = $1)

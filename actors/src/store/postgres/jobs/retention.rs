@@ -33,32 +33,32 @@ macro_rules! delete {
     ($which:expr, $limit:literal) => {
         concat!("
     WITH locked AS MATERIALIZED (
-        SELECT s.ctid, s.id, s.has_steps, pg_column_size(s.result) AS bytes FROM meshwork.job_states s
+        SELECT s.id, s.has_steps, pg_column_size(s.result) AS bytes FROM meshwork.job_states s
         WHERE ", $which, "
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
-                JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
+                JOIN ONLY meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
             ))
             AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
         ", $limit, " FOR UPDATE OF s SKIP LOCKED
     ),
     part AS MATERIALIZED (
-        SELECT ctid FROM (
-            SELECT l.ctid, sum(
+        SELECT id FROM (
+            SELECT l.id, sum(
                 coalesce(l.bytes, 0) + (SELECT pg_column_size(j.arguments) FROM meshwork.jobs j WHERE j.id = l.id)
                 + CASE WHEN l.has_steps THEN meshwork.journal_bytes(l.id) ELSE 0 END
             ) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier FROM locked l
         ) l WHERE coalesce(earlier, 0) < {DELETE_BYTES_MAX}
     ),
     old AS (
-        DELETE FROM meshwork.job_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM part))
+        DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM part))
         RETURNING id, has_steps, finished_ms, tenant, serial_key
     ),
     next AS (
         INSERT INTO meshwork.unsettled (job)
         SELECT l.id FROM old o
         CROSS JOIN LATERAL (
-            SELECT s.id, s.due_by FROM meshwork.job_states s
+            SELECT s.id, s.due_by FROM ONLY meshwork.job_states s
             WHERE s.tenant = o.tenant AND s.serial_key = o.serial_key AND s.state IN ({UNFINISHED})
             ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
         ) l
@@ -68,12 +68,12 @@ macro_rules! delete {
     awaited AS (
         DELETE FROM meshwork.prerequisites p
         WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND (NOT must_succeed OR $1 = {SUCCEEDED}
-            AND NOT EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
+            AND NOT EXISTS (SELECT FROM ONLY meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
     ),
     missing AS (
         UPDATE meshwork.prerequisites p SET other = CASE WHEN $1 = {SUCCEEDED} THEN gen_random_uuid() END
         WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND must_succeed AND ($1 <> {SUCCEEDED}
-            OR EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
+            OR EXISTS (SELECT FROM ONLY meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
             AND job <> ALL (ARRAY(SELECT id FROM old))
     ),
     errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
@@ -96,16 +96,16 @@ macro_rules! sparing {
             OR s.finished_ms + 0 <= (SELECT unix_ms - {MESSAGE_KEPT_MS} FROM meshwork.clock())
                 AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))
             AND NOT (s.named_by IS NOT NULL AND EXISTS (
-                SELECT FROM meshwork.job_states p
+                SELECT FROM ONLY meshwork.job_states p
                 WHERE p.id = s.named_by AND p.state + 0 <> {SUCCEEDED} AND coalesce(p.fresh_run, 1) = s.named_run OFFSET 0
             ))
             AND NOT (s.awaited AND EXISTS (
                 SELECT FROM (SELECT job FROM meshwork.mail WHERE child = s.id OFFSET 0) m
-                JOIN meshwork.job_states p ON p.id = ANY (ARRAY[m.job]) WHERE p.state + 0 = {DEAD} OFFSET 0
+                JOIN ONLY meshwork.job_states p ON p.id = ANY (ARRAY[m.job]) WHERE p.state + 0 = {DEAD} OFFSET 0
             ))
             AND NOT (s.cause = {PREREQUISITE_FAILED} AND EXISTS (
                 SELECT FROM (SELECT other FROM meshwork.prerequisites WHERE job = s.id AND must_succeed OFFSET 0) e
-                JOIN meshwork.job_states p ON p.id = ANY (ARRAY[e.other])
+                JOIN ONLY meshwork.job_states p ON p.id = ANY (ARRAY[e.other])
                 WHERE p.state + 0 = {DEAD} OR p.cause = {PREREQUISITE_FAILED} OFFSET 0
             ))
             AND NOT ($1 = {DEAD} AND EXISTS (SELECT FROM meshwork.dead_undos d WHERE d.job = s.id OFFSET 0))")

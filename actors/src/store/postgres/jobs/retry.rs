@@ -29,7 +29,7 @@ use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
 const LOCK: &str = "
-    SELECT s.id FROM meshwork.job_states s
+    SELECT s.id FROM ONLY meshwork.job_states s
     WHERE s.id = ANY ((SELECT meshwork.with_bursts($1))::uuid[]) AND s.state + 0 IN ({DEAD}, {CANCELLED}) FOR NO KEY UPDATE";
 /// Reads the candidates for a manual retry, with their prerequisites.
 ///
@@ -42,7 +42,7 @@ const LOCK: &str = "
 /// succeed.
 const CANDIDATES: &str = "
     SELECT s.id, s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
-        SELECT o.id FROM meshwork.job_states o
+        SELECT o.id FROM ONLY meshwork.job_states o
         WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
             AND o.state IN ({UNFINISHED})
     ), EXISTS (SELECT FROM meshwork.job_states o WHERE o.id = s.replaced_by AND o.state + 0 = {SUCCEEDED} OFFSET 0), EXISTS (
@@ -51,7 +51,7 @@ const CANDIDATES: &str = "
         OR s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0), l.*, s.replaced_by,
     s.awaited AND meshwork.is_compensated(s.id)
     FROM unnest((SELECT meshwork.with_bursts($1))) WITH ORDINALITY u(id, nth)
-    CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id AND state + 0 IN ({DEAD}, {CANCELLED}) OFFSET 0) s
+    CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = u.id AND state + 0 IN ({DEAD}, {CANCELLED}) OFFSET 0) s
     CROSS JOIN LATERAL (
         SELECT bool_or(p.must_succeed AND o.id IS NULL AND (p.other IS NULL OR NOT p.has_ended)) IS TRUE
                 OR s.cause = {PREREQUISITE_FAILED} AND bool_or(p.must_succeed) IS NOT TRUE,
@@ -74,7 +74,7 @@ const OPEN_EDGES: &str = "
 /// cancelled because of a prerequisite keeps its start time if that is still in the future, and so
 /// does a timer.
 const REVIVE: &str = "
-    UPDATE meshwork.job_states s SET
+    UPDATE ONLY meshwork.job_states s SET
         (state, due_by, due_ms) = (
             SELECT CASE WHEN s.serial_key IS NULL AND u.open = 0 AND NOT e.is_early THEN {QUEUED} ELSE {SCHEDULED} END,
                 CASE WHEN e.is_early THEN s.due_by & {CLOCK_BIT} ELSE {MONOTONIC_CLOCK} END
@@ -89,7 +89,8 @@ const REVIVE: &str = "
     FROM unnest($1, $2) u(id, open), meshwork.clock() c WHERE s.id = ANY (ARRAY[u.id])
     RETURNING s.id, s.state = {SCHEDULED} OR s.awaited";
 const COVER: &str = "
-    UPDATE meshwork.job_states s SET {SUCCEED(l.result, l.finished_ms)}, cause = 0, replaced_by = l.id
+    UPDATE ONLY meshwork.job_states s
+    SET state = {SUCCEEDED}, result = l.result, finished_ms = l.finished_ms, replaced_by = l.id
     FROM unnest($1, $2) u(id, newer)
     CROSS JOIN LATERAL (SELECT id, result, finished_ms FROM meshwork.job_states WHERE id = u.newer OFFSET 0) l
     WHERE s.id = ANY (ARRAY[u.id])";
@@ -101,7 +102,7 @@ const DEPENDANTS: &str = "
             WHERE p.other = ANY ((SELECT meshwork.with_bursts($1))::uuid[]) AND p.must_succeed
         ) p
         CROSS JOIN LATERAL (
-            SELECT s.seq, s.id FROM meshwork.job_states s WHERE s.id = p.job AND s.state + 0 = {CANCELLED} AND s.cause = {PREREQUISITE_FAILED} OFFSET 0
+            SELECT s.seq, s.id FROM ONLY meshwork.job_states s WHERE s.id = p.job AND s.state + 0 = {CANCELLED} AND s.cause = {PREREQUISITE_FAILED} OFFSET 0
         ) s LIMIT $2
     ) s ORDER BY s.seq";
 
@@ -147,7 +148,7 @@ pub(crate) async fn lock_and_plan(
 }
 
 /// Returns the statements that requeue the jobs of `plan`.
-pub(crate) fn revive(plan: &RetryPlan) -> [Query<'static>; 4] {
+pub(crate) fn revive(plan: &RetryPlan) -> [Query<'static>; 5] {
     let jobs = || plan.requeued.iter();
     let ids: Vec<Uuid> = jobs().map(|job| uuid(&job.id)).collect();
     let counts: Vec<i32> = jobs().map(|job| job.open.len() as i32).collect();
@@ -157,7 +158,8 @@ pub(crate) fn revive(plan: &RetryPlan) -> [Query<'static>; 4] {
     let covered = plan.covered.iter().map(|(job, newer)| (uuid(job), uuid(newer)));
     let (covered, newer): (Vec<Uuid>, Vec<Uuid>) = covered.unzip();
     [
-        query!(COVER, covered, newer),
+        query!(COVER, covered.clone(), newer),
+        query!("SELECT FROM meshwork.move_successes($1)", covered),
         query!(CLOSE_EDGES, ids.clone()),
         query!(OPEN_EDGES, waiting, nths),
         query!(REVIVE, ids, counts),

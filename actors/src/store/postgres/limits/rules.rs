@@ -30,13 +30,13 @@ const APPLY: &str = "SELECT meshwork.apply_rule($1::smallint, $2)";
 /// the indexes, so that the scans can stop early.
 const LIST: &str = r#"
     WITH jobs AS (
-        SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM meshwork.job_states s WHERE s.state = {CLAIMED}
+        SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED}
         UNION ALL (SELECT w.*, false FROM meshwork.handlers h, LATERAL ((
-            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
+            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
             ORDER BY CASE WHEN $2 IS NOT NULL THEN s.priority END DESC LIMIT $2
         ) UNION ALL (
-            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM meshwork.job_states s
+            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {PARKED}
             ORDER BY CASE WHEN $2 IS NOT NULL THEN s.due_ms END LIMIT $2
         ) OFFSET 0) w LIMIT $2)

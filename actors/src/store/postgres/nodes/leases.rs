@@ -322,7 +322,7 @@ const CLAIMS_OF: &str = "
     SELECT s.id, s.token, s.started IS NOT NULL, s.started IS NOT NULL AND (
         SELECT j.at_most_once OR s.attempts >= j.max_attempts FROM meshwork.jobs j WHERE j.id = s.id
     )
-    FROM meshwork.job_states s
+    FROM ONLY meshwork.job_states s
     WHERE s.owner = (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $1 AND n.generation = $2)
         AND s.state = {CLAIMED} ORDER BY s.seq";
 

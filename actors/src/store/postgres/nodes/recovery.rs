@@ -21,12 +21,12 @@ const HELD: &str = "
         (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect, held.strikes,
         held.has_steps IS TRUE AND EXISTS (SELECT FROM meshwork.steps w WHERE w.job = held.id OFFSET 0)
     FROM (
-        SELECT * FROM meshwork.job_states s
+        SELECT * FROM ONLY meshwork.job_states s
         WHERE s.state = {CLAIMED} AND s.owner = $1 AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
         ORDER BY s.id FOR UPDATE
     ) held JOIN meshwork.jobs j ON j.id = held.id ORDER BY held.seq";
 const REQUEUE: &str = "
-    UPDATE meshwork.job_states s SET
+    UPDATE ONLY meshwork.job_states s SET
         state = u.state, owner = NULL, started = NULL, token = s.token + 1,
         expires_ms = CASE WHEN u.begun THEN NULL ELSE s.expires_ms END,
         cause = u.cause, crashes = u.crashes, lapses = u.lapses, attempts = s.attempts - u.uncounted,
@@ -44,11 +44,11 @@ const NOTE_STRIKES: &str = "UPDATE meshwork.nodes SET struck = $2 WHERE seq = $1
 /// Removes one strike from each of the jobs `$1`. Locked jobs are skipped, because a registration
 /// must not wait for a node that may be frozen.
 const WITHDRAW_STRIKES: &str = "
-    UPDATE meshwork.job_states s SET
+    UPDATE ONLY meshwork.job_states s SET
         strikes = greatest(s.strikes - 1, 0), suspect = s.suspect AND s.id <> ALL ($2),
         crashes = greatest(s.crashes - (s.id = ANY ($3))::int, 0)
     WHERE s.id = ANY (ARRAY(
-        SELECT o.id FROM meshwork.job_states o WHERE o.id = ANY ($1) AND o.finished_ms IS NULL FOR UPDATE SKIP LOCKED
+        SELECT o.id FROM ONLY meshwork.job_states o WHERE o.id = ANY ($1) AND o.finished_ms IS NULL FOR UPDATE SKIP LOCKED
     ))";
 /// Terminates the handler transactions that hold the attempt locks `$1`. The handlers' process may
 /// be frozen while other sessions wait for the rows that those transactions have written.
@@ -58,7 +58,7 @@ const NOTE_ORPHANS: &str = "
     INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, started_ms)
     SELECT s.id, s.token, s.attempts, s.owner, c.unix_ms, u.error, s.started_ms
     FROM unnest($1::uuid[], $2::text[]) u(id, error) CROSS JOIN meshwork.clock() c
-    JOIN meshwork.job_states s ON s.id = u.id
+    JOIN ONLY meshwork.job_states s ON s.id = u.id
     ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms";
 /// Keeps the last `$2` errors of each job.
 const FORGET_ERRORS: &str = "

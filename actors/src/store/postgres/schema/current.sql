@@ -103,8 +103,9 @@ CREATE TABLE meshwork.jobs (
 -- Each tenant's jobs in the order of insertion, for searches. A mesh without tenants does not pay for it.
 CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
 
--- Each job's mutable state, under the same `id` as in `jobs`. The split keeps a change of state from rewriting the
--- arguments. The free space in each page lets about eight jobs start without a change to any index.
+-- The mutable state of each job that has not succeeded, under the same `id` as in `jobs`. The split keeps a change of
+-- state from rewriting the arguments. The free space in each page lets about eight jobs start without a change to any
+-- index.
 CREATE TABLE meshwork.job_states (
     id uuid PRIMARY KEY,
     -- Orders the jobs of a serial key, and jobs with the same due time. It is independent of `jobs.seq`.
@@ -215,7 +216,13 @@ CREATE TABLE meshwork.job_states (
     undoes boolean,
     -- The token with which the job had finished when its family was last unwound.
     unwound_token bigint
-) WITH (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
+) WITH (
+    -- Vacuums are frequent, always clean the indexes, and never lock the table to shorten it.
+    fillfactor = 80, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_cost_delay = 1,
+    vacuum_index_cleanup = true, vacuum_truncate = false,
+    -- An analysis also samples `successes`, so it is rare.
+    autovacuum_analyze_threshold = 500000
+);
 -- Queued jobs in the order of claims, for one affinity and for all. The lane comes first, so that a claim reads only
 -- jobs that its node can run.
 CREATE INDEX due_of ON meshwork.job_states
@@ -244,8 +251,17 @@ CREATE INDEX serial_keys ON meshwork.job_states (tenant, serial_key, (due_by & {
 CREATE INDEX inheriting ON meshwork.job_states (handler) WHERE inherits IS NOT NULL;
 -- Failed, dead and cancelled jobs in the order of insertion, for operators' listings.
 CREATE INDEX set_aside ON meshwork.job_states (seq) WHERE state >= {FAILED};
--- Finished jobs by age, for retention and searches.
+-- Dead and cancelled jobs by age, for retention and searches.
 CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
+
+-- The states of succeeded jobs. A row moves here in the transaction in which its job succeeds, and never moves back.
+-- `job_states` therefore stays small however long the history is, and a vacuum of it takes little time.
+--
+-- A statement on `job_states` reads both tables, and has to use one of the two indexes below. All other statements say
+-- `ONLY job_states`. An id is unique across both tables because of the primary key of `jobs`.
+CREATE TABLE meshwork.successes (PRIMARY KEY (id)) INHERITS (meshwork.job_states)
+WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
+CREATE INDEX successes_by_age ON meshwork.successes (state, finished_ms) WHERE finished_ms IS NOT NULL;
 
 -- The latest failed attempts of each job.
 CREATE TABLE meshwork.attempt_errors (

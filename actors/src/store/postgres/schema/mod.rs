@@ -3,7 +3,7 @@
 //! All objects are in one schema, so an application can keep its own tables in the same database.
 //! The SQL calls it `meshwork`, and [`in_schema`] substitutes another name and expands the
 //! [constants]. `jobs` holds the data of each job that rarely or never changes. `job_states` is narrow
-//! and holds the mutable state under the same `id`.
+//! and holds the mutable state under the same `id`, until the row moves to `successes`.
 //!
 //! The files in `migrations` change tables and data. The effect of a released migration must not
 //! change. The files in `functions` define each function, type, trigger and view once, in its

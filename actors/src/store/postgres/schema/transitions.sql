@@ -4,7 +4,7 @@
 -- SQL, so sharing a definition costs nothing at run time. `s` is the job's row of `job_states`, and `me` is the calling
 -- node. An argument gets no parentheses, and must not contain a comma or a brace.
 --
--- The first three definitions are conditions. The others are assignments for `UPDATE meshwork.job_states s SET`.
+-- The first three definitions are conditions. Most others are assignments for `UPDATE ONLY meshwork.job_states s SET`.
 
 -- The fence of an attempt's writes: the job is still running under the attempt's token.
 RUNS_WITH(token):
@@ -37,16 +37,29 @@ REVOKE(state):
     finished_ms = CASE WHEN s.cancelled THEN me.unix_ms END,
     owner = NULL, started = NULL
 
--- A job succeeds.
-SUCCEED(result, finished_ms):
-    state = {SUCCEEDED}, result = {result}, error = NULL, finished_ms = {finished_ms}
+-- A job succeeds, and its row moves to `successes`. The statement has the form
+-- `WITH succeeded AS (DELETE FROM ONLY meshwork.job_states s .. RETURNING {SUCCESS(..)}), stored AS ({STORE_SUCCESSES})`.
+SUCCESS(result, finished_ms, started_ms, ran_ms, owner, attempts):
+    {result} AS result, {finished_ms} AS finished_ms, {started_ms} AS started_ms, {ran_ms} AS ran_ms, {owner} AS owner,
+    {attempts} AS attempts, {KEPT_COLUMNS(s.)}
 
--- An attempt ends in any `state`, so that one statement can record a batch of mixed outcomes. A success has to set all
--- the columns of `SUCCEED`. `text` is the result, the error or the reason for a snooze.
-END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, ahead_ms, ran_ms):
+STORE_SUCCESSES:
+    INSERT INTO meshwork.successes (state, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()})
+    SELECT {SUCCEEDED}, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()} FROM succeeded
+
+-- The other columns of a success, except for `error`, `cause`, `suspect` and `was_suspended`, which it resets.
+KEPT_COLUMNS(of):
+    {of}id, {of}seq, {of}handler, {of}tenant, {of}priority, {of}queue, {of}has_key, {of}is_message, {of}inherits, {of}affinity,
+    {of}due_ms, {of}due_by, {of}expires_ms, {of}expires_by, {of}token, {of}stamp, {of}started, {of}crashes, {of}lapses,
+    {of}failing_ms, {of}strikes, {of}cancelled, {of}progress, {of}unique_key, {of}unique_of, {of}serial_key, {of}deferred_key,
+    {of}limit_key, {of}waits_for, {of}awaited, {of}replaced_by, {of}named_by, {of}named_run, {of}has_steps, {of}has_output,
+    {of}run, {of}fresh_run, {of}version, {of}has_quiet_waits, {of}is_crowded, {of}undone, {of}undoes, {of}unwound_token
+
+-- An attempt ends in any `state` but success, so that one statement can record a batch of mixed outcomes. `text` is the
+-- error, or the reason for a snooze.
+END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms):
     state = CASE WHEN {is_retried} AND s.cancelled THEN {CANCELLED} ELSE {state} END,
-    result = CASE WHEN {state} = {SUCCEEDED} THEN {text} END,
-    error = CASE WHEN {state} = {CANCELLED} OR {state} = {SCHEDULED} AND s.cancelled THEN s.error WHEN {state} <> {SUCCEEDED} THEN {text} END,
+    error = CASE WHEN {state} = {CANCELLED} OR {state} = {SCHEDULED} AND s.cancelled THEN s.error ELSE {text} END,
     finished_ms = CASE WHEN NOT {is_retried} OR s.cancelled THEN me.unix_ms END,
     cause = ({state} = {DEAD} AND {is_interrupted})::integer,
     owner = CASE WHEN NOT {is_retried} THEN s.owner END,
@@ -60,9 +73,7 @@ END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, ahead_ms, ran_ms)
     due_ms = CASE WHEN {is_retried} THEN meshwork.after(me.steady_ms, {delay_ms}) ELSE s.due_ms END,
     due_by = CASE WHEN {is_retried} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
     expires_ms = CASE WHEN NOT {is_retried} THEN s.expires_ms END,
-    suspect = false,
-    started_ms = s.started_ms + coalesce(CASE {state} WHEN {SUCCEEDED} THEN {ahead_ms} END, 0),
-    ran_ms = CASE {state} WHEN {SUCCEEDED} THEN {ran_ms} END
+    suspect = false
 
 -- An unfinished job is cancelled. A claimed job that `has_started` is only marked, and its node ends the attempt.
 CANCEL(has_started, now_ms):

@@ -37,9 +37,9 @@ DO $$ BEGIN
     END IF;
     IF (SELECT version FROM meshwork.store) >= 3 THEN
         DROP FUNCTION IF EXISTS meshwork.next_signal(uuid, text), meshwork.answer_to(meshwork.steps),
-            meshwork.poll_wait(meshwork.steps, bigint, bigint), meshwork.wake(meshwork.job_states, bigint),
+            meshwork.poll_wait(meshwork.steps, bigint, bigint),
             meshwork.tie_jobs(uuid, text, text, json, text[], jsonb), meshwork.compensate(uuid, uuid[]),
-            meshwork.end_family(meshwork.job_states), meshwork.reserved_since(bigint, boolean),
+            meshwork.reserved_since(bigint, boolean),
             meshwork.post_turns(bigint, integer, text);
     END IF;
     IF (SELECT version FROM meshwork.store) >= 4 THEN
@@ -50,8 +50,7 @@ DO $$ BEGIN
             meshwork.solo_child(bigint, integer, uuid, bigint, text, text, text, bigint, bigint, uuid, text, text, boolean, boolean, boolean);
     END IF;
     -- The other functions of earlier versions that are gone, or whose signature has changed.
-    DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer), meshwork.may_start(meshwork.job_states, meshwork.jobs),
-        meshwork.may_start(meshwork.job_states, meshwork.jobs, boolean),
+    DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer),
         meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text),
         meshwork.successor_id(uuid, bigint), meshwork.record_defaults(integer, text[], text[], bigint[]);
 END $$;

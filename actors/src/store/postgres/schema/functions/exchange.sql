@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION meshwork.undo(me meshwork.caller, ranges jsonb) RETUR
 BEGIN
     RETURN (meshwork.release_jobs(me, (
         SELECT jsonb_agg(jsonb_build_object('id', s.id, 'token', s.token, 'is_started', s.started IS NOT NULL))
-        FROM meshwork.job_states s WHERE s.state = {CLAIMED} AND s.owner = me.node AND EXISTS (
+        FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} AND s.owner = me.node AND EXISTS (
             SELECT FROM jsonb_to_recordset(ranges) u(first bigint, last bigint)
             WHERE coalesce(s.started, s.stamp) BETWEEN u.first AND u.last
         )
@@ -48,7 +48,7 @@ BEGIN
         END IF;
     END IF;
     IF lists ? 'reassigned' THEN
-        UPDATE meshwork.job_states s
+        UPDATE ONLY meshwork.job_states s
         SET affinity = coalesce((SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node), meshwork.node(u.node))
         FROM jsonb_to_recordset(lists -> 'reassigned') u(id uuid, token bigint, node text)
         WHERE s.id = ANY (ARRAY[u.id]) AND {RUNS_WITH(u.token)};
@@ -64,7 +64,7 @@ CREATE OR REPLACE FUNCTION meshwork.recall_claim(
 ) LANGUAGE plpgsql AS $$
 BEGIN
     SELECT array_agg(meshwork.whole(s, j, me.steady_ms) ORDER BY s.stamp) INTO jobs
-    FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
+    FROM ONLY meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
     WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps;
     IF jobs IS NOT NULL AND me.limit_scopes > 0 THEN
         SELECT e.gates, e.scarce INTO gates, scarce FROM meshwork.end_gating(
@@ -91,7 +91,7 @@ CREATE OR REPLACE FUNCTION meshwork.begin_repeat(me meshwork.caller, stamp bigin
 BEGIN
     PERFORM meshwork.await_durability();
     RETURN ARRAY(
-        SELECT s.id FROM meshwork.job_states s
+        SELECT s.id FROM ONLY meshwork.job_states s
         WHERE me.limit_scopes & {RATE_LIMITS} > 0 AND s.state = {CLAIMED} AND s.owner = me.node AND s.started > stamp
     );
 END $$;

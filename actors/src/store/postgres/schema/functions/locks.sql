@@ -39,7 +39,7 @@ BEGIN
     PERFORM pg_advisory_xact_lock_shared(meshwork.lock_class('meshwork.jobs'), 0);
     IF NOT pg_try_advisory_xact_lock(key) THEN
         PERFORM pg_terminate_backend(pid) FROM meshwork.attempt_holders(ARRAY[key]) pid
-        WHERE EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = job AND s.token = job_token AND s.state + 0 = {CLAIMED});
+        WHERE EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.id = job AND s.token = job_token AND s.state + 0 = {CLAIMED});
         PERFORM pg_advisory_xact_lock(key);
     END IF;
 END $$;

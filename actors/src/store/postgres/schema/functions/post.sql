@@ -85,7 +85,7 @@ BEGIN
             job uuid, token bigint, name text, result text, sleep_ms bigint, ran_ms bigint
         )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
-            SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
+            SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM ONLY meshwork.job_states s
             WHERE s.id = u.job AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE
         ) s ON true
     ),
@@ -99,6 +99,6 @@ BEGIN
         array_agg(job) FILTER (WHERE is_unmarked)
     INTO responses, unmarked FROM steps;
     IF unmarked IS NOT NULL THEN
-        UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);
+        UPDATE ONLY meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);
     END IF;
 END $$;

@@ -28,7 +28,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM meshwork.record_provenance() WHERE NOT EXISTS (SELECT FROM meshwork.provenance);
-    WITH unfinished AS MATERIALIZED (SELECT DISTINCT s.queue FROM meshwork.job_states s WHERE s.state NOT IN ({FINISHED})),
+    WITH unfinished AS MATERIALIZED (SELECT DISTINCT s.queue FROM ONLY meshwork.job_states s WHERE s.state NOT IN ({FINISHED})),
     paused AS (
         INSERT INTO meshwork.paused (queue, since_ms)
         SELECT DISTINCT coalesce(q.queue, 'default'), meshwork.unix_ms() FROM (

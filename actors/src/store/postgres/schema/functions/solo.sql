@@ -17,10 +17,10 @@ $$;
 CREATE OR REPLACE FUNCTION meshwork.mark_flow(job uuid, has_children boolean, is_serial boolean)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true, awaited = s.awaited OR has_children OR is_serial
+    UPDATE ONLY meshwork.job_states s SET has_steps = true, awaited = s.awaited OR has_children OR is_serial
     WHERE s.id = job AND (s.has_steps AND s.awaited) IS NOT TRUE;
     IF is_serial THEN
-        INSERT INTO meshwork.holds SELECT s.id, s.tenant, s.serial_key FROM meshwork.job_states s WHERE s.id = job ON CONFLICT DO NOTHING;
+        INSERT INTO meshwork.holds SELECT s.id, s.tenant, s.serial_key FROM ONLY meshwork.job_states s WHERE s.id = job ON CONFLICT DO NOTHING;
     END IF;
 END $$;
 
@@ -69,11 +69,14 @@ DECLARE
     settings text := set_config('lock_timeout', lock_ms::text, true);
     it record;
 BEGIN
-    UPDATE meshwork.job_states s SET {SUCCEED(job_result, meshwork.unix_ms())},
-        cause = 0, suspect = false, started_ms = s.started_ms + ahead_ms, ran_ms = job_ran_ms
-    WHERE s.id = job AND {RUNS_WITH(job_token)}
-        AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch))
-    RETURNING s.awaited, s.owner, s.has_steps, s.serial_key IS NOT NULL OR s.awaited AND (s.cancelled OR s.undone OR s.undoes) AS is_tied INTO it;
+    WITH succeeded AS (
+        DELETE FROM ONLY meshwork.job_states s WHERE s.id = job AND {RUNS_WITH(job_token)}
+            AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch))
+        RETURNING {SUCCESS(job_result, meshwork.unix_ms(), s.started_ms + ahead_ms, job_ran_ms, s.owner, s.attempts)}
+    ),
+    stored AS ({STORE_SUCCESSES})
+    SELECT s.awaited, s.owner, s.has_steps, s.serial_key IS NOT NULL OR s.awaited AND (s.cancelled OR s.undone OR s.undoes) AS is_tied
+    INTO it FROM succeeded s;
     IF NOT FOUND THEN
         RETURN NULL;
     ELSIF it.is_tied THEN
@@ -93,13 +96,13 @@ DECLARE
     its_attempt integer;
     is_marked boolean;
 BEGIN
-    SELECT s.attempts, s.has_steps INTO its_attempt, is_marked FROM meshwork.job_states s
+    SELECT s.attempts, s.has_steps INTO its_attempt, is_marked FROM ONLY meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token) AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = flow AND o.name = step)
         AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch)) FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         RETURN NULL;
     ELSIF is_marked IS NULL THEN
-        UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = flow;
+        UPDATE ONLY meshwork.job_states s SET has_steps = true WHERE s.id = flow;
     END IF;
     -- If a concurrent call has stored the step, this violates the primary key, and the node tries again.
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, ran_ms) VALUES (flow, flow_token, now_ms, its_attempt, step, value, work_ms);
@@ -118,7 +121,7 @@ DECLARE
     known meshwork.steps;
 BEGIN
     SELECT s.attempts, s.has_steps, s.serial_key IS NOT NULL
-    INTO its_attempt, is_marked, is_serial FROM meshwork.job_states s
+    INTO its_attempt, is_marked, is_serial FROM ONLY meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token)
         AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch)) FOR NO KEY UPDATE;
     SELECT * INTO known FROM meshwork.steps o WHERE o.job = flow AND o.name = step;
@@ -143,7 +146,7 @@ DECLARE
     is_serial boolean;
 BEGIN
     SELECT s.attempts, s.has_steps AND s.awaited, s.serial_key IS NOT NULL
-    INTO its_attempt, is_marked, is_serial FROM meshwork.job_states s
+    INTO its_attempt, is_marked, is_serial FROM ONLY meshwork.job_states s
     WHERE s.id = flow AND meshwork.goes_on(s, flow_token) AND s.undoes IS NULL
         AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = flow AND o.name = step) FOR NO KEY UPDATE;
     IF (CASE WHEN FOUND THEN meshwork.insert_claimed(me, new_stamp, new_job::json, arguments, starts, true) END) IS NULL THEN

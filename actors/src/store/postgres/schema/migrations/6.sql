@@ -6,17 +6,68 @@ ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
     ADD COLUMN was_suspended boolean;
-CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
-    WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
-CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
 ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
 
-DROP INDEX meshwork.due_of, meshwork.parked;
+CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
+
+-- The old `job_states` becomes `successes`, and the other jobs move to a new table. No statement reads a success.
+DO $$
+DECLARE
+    dependant regprocedure;
+    next_seq bigint := nextval(pg_get_serial_sequence('meshwork.job_states', 'seq'));
+BEGIN
+    -- These would keep the old table's row type.
+    FOR dependant IN
+        SELECT DISTINCT p.oid FROM pg_depend d JOIN pg_proc p ON p.oid = d.objid AND p.pronamespace = 'meshwork'::regnamespace
+        WHERE d.classid = 'pg_proc'::regclass AND d.refclassid = 'pg_type'::regclass AND d.refobjid = 'meshwork.job_states'::regtype
+    LOOP
+        EXECUTE format('DROP FUNCTION %s', dependant);
+    END LOOP;
+    DROP TRIGGER IF EXISTS announce ON meshwork.job_states;
+    DROP TRIGGER IF EXISTS forget_mail ON meshwork.job_states;
+    DROP TRIGGER IF EXISTS keep_until_unwound ON meshwork.job_states;
+    ALTER TABLE meshwork.job_states ALTER COLUMN seq DROP IDENTITY;
+    ALTER TABLE meshwork.job_states RENAME TO successes;
+    ALTER INDEX meshwork.job_states_pkey RENAME TO successes_pkey;
+    ALTER INDEX meshwork.ended RENAME TO successes_by_age;
+
+    CREATE TABLE meshwork.job_states (LIKE meshwork.successes INCLUDING DEFAULTS) WITH (
+        fillfactor = 80, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_cost_delay = 1,
+        vacuum_index_cleanup = true, vacuum_truncate = false, autovacuum_analyze_threshold = 500000
+    );
+    -- Each condition is that of a partial index.
+    WITH queued AS (DELETE FROM meshwork.successes WHERE state = 1 RETURNING *) INSERT INTO meshwork.job_states SELECT * FROM queued;
+    WITH held AS (DELETE FROM meshwork.successes WHERE state = 2 RETURNING *) INSERT INTO meshwork.job_states SELECT * FROM held;
+    WITH later AS (DELETE FROM meshwork.successes WHERE state IN (0, 5) RETURNING *) INSERT INTO meshwork.job_states SELECT * FROM later;
+    WITH set_aside AS (DELETE FROM meshwork.successes WHERE state >= 5 RETURNING *) INSERT INTO meshwork.job_states SELECT * FROM set_aside;
+    ALTER TABLE meshwork.job_states ADD PRIMARY KEY (id), ALTER COLUMN seq ADD GENERATED ALWAYS AS IDENTITY;
+    EXECUTE format('ALTER TABLE meshwork.job_states ALTER COLUMN seq RESTART WITH %s', next_seq);
+END $$;
+
+DROP INDEX meshwork.due_of, meshwork.due, meshwork.later, meshwork.held, meshwork.cancelling, meshwork.expiring, meshwork.unique_keys,
+    meshwork.serial_keys, meshwork.inheriting, meshwork.set_aside, meshwork.parked, meshwork.held_by_key;
+ALTER TABLE meshwork.successes RESET (fillfactor);
+ALTER TABLE meshwork.successes INHERIT meshwork.job_states;
+
 CREATE INDEX due_of ON meshwork.job_states (handler, affinity, priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED} AND has_key;
+CREATE INDEX due ON meshwork.job_states ((handler + 0), priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED};
+CREATE INDEX later ON meshwork.job_states (handler, due_by, due_ms, seq) WHERE state IN ({SCHEDULED}, {FAILED});
+CREATE INDEX held ON meshwork.job_states (owner) WHERE state = {CLAIMED};
+CREATE INDEX cancelling ON meshwork.job_states (owner) WHERE state = {CLAIMED} AND cancelled;
+CREATE INDEX expiring ON meshwork.job_states (expires_by, expires_ms)
+    WHERE expires_ms IS NOT NULL AND state IN ({SCHEDULED}, {QUEUED}, {CLAIMED});
+CREATE UNIQUE INDEX unique_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN ({UNFINISHED});
+CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN ({DEAD}, {CANCELLED});
+CREATE INDEX serial_keys ON meshwork.job_states (tenant, serial_key, (due_by & {BEHIND}), seq) WHERE serial_key IS NOT NULL AND state IN ({UNFINISHED});
+CREATE INDEX inheriting ON meshwork.job_states (handler) WHERE inherits IS NOT NULL;
+CREATE INDEX set_aside ON meshwork.job_states (seq) WHERE state >= {FAILED};
+CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
-CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
+CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
+    WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
+CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};

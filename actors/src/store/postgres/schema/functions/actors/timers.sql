@@ -16,7 +16,7 @@ RETURNS TABLE (id uuid, seq bigint, due_ms bigint, has_fired boolean, owner inte
         SELECT s.id, s.seq,
             least(meshwork.steady_due(t.due_by, t.due_ms, unix_ms, steady_ms), meshwork.steady_due(s.due_by, s.due_ms, unix_ms, steady_ms)),
             s.serial_key IS NOT NULL, s.owner
-        FROM meshwork.job_states s WHERE s.id = t.job AND s.state + 0 IN ({UNFINISHED}) OFFSET 0
+        FROM ONLY meshwork.job_states s WHERE s.id = t.job AND s.state + 0 IN ({UNFINISHED}) OFFSET 0
     ) s WHERE t.tenant = of_tenant AND t.key = of_key
 $$;
 
@@ -25,7 +25,7 @@ CREATE OR REPLACE FUNCTION meshwork.index_timers(jobs uuid[]) RETURNS void LANGU
 BEGIN
     INSERT INTO meshwork.timers (tenant, key, job, due_by, due_ms)
     SELECT j.tenant, j.key, j.id, s.due_by & {CLOCK_BIT}, s.due_ms FROM meshwork.jobs j
-    CROSS JOIN LATERAL (SELECT s.due_by, s.due_ms FROM meshwork.job_states s WHERE s.id = j.id OFFSET 0) s
+    CROSS JOIN LATERAL (SELECT s.due_by, s.due_ms FROM ONLY meshwork.job_states s WHERE s.id = j.id OFFSET 0) s
     WHERE j.id = ANY (jobs) AND {IS_TIMER(j.origin)} AND j.key IS NOT NULL ON CONFLICT DO NOTHING;
 END $$;
 
@@ -33,7 +33,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.postpone_timers(me meshwork.caller, timers uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     WITH held AS MATERIALIZED (
-        SELECT s.id, s.tenant, s.due_ms, (SELECT j.key FROM meshwork.jobs j WHERE j.id = s.id) FROM meshwork.job_states s
+        SELECT s.id, s.tenant, s.due_ms, (SELECT j.key FROM meshwork.jobs j WHERE j.id = s.id) FROM ONLY meshwork.job_states s
         WHERE s.id = ANY (timers) AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node AND s.started IS NULL FOR NO KEY UPDATE SKIP LOCKED
     ),
     kept AS (
@@ -41,7 +41,7 @@ BEGIN
         WHERE t.ctid = (SELECT o.ctid FROM meshwork.timers o WHERE o.tenant = h.tenant AND o.key = h.key COLLATE "C" AND o.job = h.id)
             AND h.due_ms < meshwork.steady_due(t.due_by, t.due_ms, me.unix_ms, me.steady_ms)
     )
-    UPDATE meshwork.job_states s SET
+    UPDATE ONLY meshwork.job_states s SET
         state = {SCHEDULED}, owner = NULL, token = s.token + 1, error = NULL, due_by = {MONOTONIC_CLOCK}, due_ms = me.steady_ms + {TIMER_RECHECK_MS}
     WHERE s.id = ANY (ARRAY(SELECT id FROM held));
 END $$;
@@ -53,9 +53,9 @@ DECLARE
     have_more_rows boolean;
 BEGIN
     WITH old AS (
-        DELETE FROM meshwork.job_states s WHERE s.id = ANY (timers) AND s.state + 0 IN ({UNFINISHED}) AND NOT (s.awaited AND EXISTS (
+        DELETE FROM ONLY meshwork.job_states s WHERE s.id = ANY (timers) AND s.state + 0 IN ({UNFINISHED}) AND NOT (s.awaited AND EXISTS (
             SELECT FROM meshwork.prerequisites p
-            WHERE p.other = s.id AND (SELECT w.state FROM meshwork.job_states w WHERE w.id = p.job) IN ({UNFINISHED}) OFFSET 0
+            WHERE p.other = s.id AND (SELECT w.state FROM ONLY meshwork.job_states w WHERE w.id = p.job) IN ({UNFINISHED}) OFFSET 0
         ))
         RETURNING s.id, s.awaited OR s.has_steps OR s.attempts > 0 OR s.error IS NOT NULL OR s.token > 1 AS has_more_rows
     )
@@ -64,11 +64,12 @@ BEGIN
     IF have_more_rows THEN
         DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (deleted);
         DELETE FROM meshwork.steps w WHERE w.job = ANY (deleted);
+        DELETE FROM meshwork.mail m WHERE m.job = ANY (deleted);
         UPDATE meshwork.prerequisites p SET other = NULL WHERE p.other = ANY (deleted);
     END IF;
     IF cardinality(deleted) < cardinality(timers) THEN
         WITH changed AS (
-            UPDATE meshwork.job_states s SET {CANCEL(false, me.unix_ms)}
+            UPDATE ONLY meshwork.job_states s SET {CANCEL(false, me.unix_ms)}
             WHERE s.id = ANY (timers) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id
         )
         SELECT array_agg(id) INTO cancelled_jobs FROM changed;

@@ -46,7 +46,7 @@ CREATE OR REPLACE FUNCTION meshwork.stragglers(flow uuid, jobs uuid[], marks boo
 BEGIN
     jobs := array_remove(meshwork.with_descendants(jobs), flow);
     RETURN ARRAY(
-        SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (jobs)
+        SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = ANY (jobs)
             AND (s.state + 0 IN ({UNFINISHED}) AND (NOT s.cancelled OR s.undoes IS NULL) OR marks AND s.state + 0 <> {SUCCEEDED} AND s.undone IS NULL)
     );
 END $$;
@@ -59,15 +59,15 @@ DECLARE
 BEGIN
     LOOP
         skipped := meshwork.stragglers(flow, jobs, marks);
-        locked := ARRAY(SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (skipped) FOR NO KEY UPDATE SKIP LOCKED);
+        locked := ARRAY(SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = ANY (skipped) FOR NO KEY UPDATE SKIP LOCKED);
         EXIT WHEN locked = '{}';
         WITH changed AS (
-            UPDATE meshwork.job_states s SET
+            UPDATE ONLY meshwork.job_states s SET
                 {CANCEL(s.started IS NOT NULL, meshwork.unix_ms())}, {END_SNOOZE},
                 undone = s.undone OR nullif(marks, false), undoes = s.undoes OR nullif(s.started IS NOT NULL, false)
             WHERE s.id = ANY (locked) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id
         ),
-        marked AS (UPDATE meshwork.job_states s SET undone = true WHERE marks AND s.id = ANY (locked) AND s.state + 0 IN ({DEAD}, {CANCELLED}))
+        marked AS (UPDATE ONLY meshwork.job_states s SET undone = true WHERE marks AND s.id = ANY (locked) AND s.state + 0 IN ({DEAD}, {CANCELLED}))
         SELECT followed || array_agg(id) INTO followed FROM changed;
     END LOOP;
 END $$;
@@ -94,12 +94,12 @@ BEGIN
     ) u;
     IF chain.jobs IS NOT NULL THEN
         followed := meshwork.add_jobs(me, chain.jobs, chain.arguments, chain.related);
-        UPDATE meshwork.job_states s SET deferred_key = s.serial_key, serial_key = NULL, due_by = s.due_by - {BEHIND}
+        UPDATE ONLY meshwork.job_states s SET deferred_key = s.serial_key, serial_key = NULL, due_by = s.due_by - {BEHIND}
         WHERE s.id = ANY (chain.ids) AND s.due_by & ({BEHIND} | {BLOCKED}) = ({BEHIND} | {BLOCKED});
     END IF;
     -- Without a chain, the compensations were enqueued before schema version 4. They lack their turns, and the flow its hold.
     WITH marked AS (
-        UPDATE meshwork.job_states s SET awaited = true, undoes = true,
+        UPDATE ONLY meshwork.job_states s SET awaited = true, undoes = true,
             waits_for = s.waits_for + (chain.jobs IS NULL AND s.due_by & {BLOCKED} = {BLOCKED})::integer
         FROM (SELECT m.id, row_number() OVER (ORDER BY m.seq DESC) AS nth FROM meshwork.mail m WHERE m.job = parent AND {IS_COMPENSATION(m.source)}) u
         WHERE s.id = ANY (ARRAY[u.id::uuid]) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id, u.nth
@@ -163,7 +163,7 @@ CREATE OR REPLACE FUNCTION meshwork.admit_undoers(jobs uuid[], OUT followed uuid
 BEGIN
     WHILE jobs <> '{}' LOOP
         WITH marked AS (
-            UPDATE meshwork.job_states s SET undoes = true WHERE s.id = ANY (jobs) AND s.state + 0 IN ({UNFINISHED})
+            UPDATE ONLY meshwork.job_states s SET undoes = true WHERE s.id = ANY (jobs) AND s.state + 0 IN ({UNFINISHED})
             RETURNING s.id, s.tenant, s.serial_key
         ),
         added AS (INSERT INTO meshwork.undoers (job, tenant, serial_key) SELECT * FROM marked ON CONFLICT DO NOTHING RETURNING *)
@@ -180,12 +180,12 @@ DECLARE
     is_deferred boolean;
 BEGIN
     INSERT INTO meshwork.undoers (job, tenant, serial_key)
-    SELECT s.id, s.tenant, s.serial_key FROM meshwork.job_states s WHERE s.id = compensation AND s.state + 0 IN ({UNFINISHED})
+    SELECT s.id, s.tenant, s.serial_key FROM ONLY meshwork.job_states s WHERE s.id = compensation AND s.state + 0 IN ({UNFINISHED})
     FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    UPDATE meshwork.job_states s SET waits_for = 0,
+    UPDATE ONLY meshwork.job_states s SET waits_for = 0,
         due_by = CASE WHEN s.due_ms > c.unix_ms THEN s.due_by - {BLOCKED} ELSE (s.due_by - {BLOCKED}) | {MONOTONIC_CLOCK} END,
         due_ms = CASE WHEN s.due_ms > CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END THEN s.due_ms ELSE c.steady_ms END
     WHERE s.id = compensation AND s.due_by & {BLOCKED} = {BLOCKED} RETURNING s.deferred_key IS NOT NULL INTO is_deferred;
@@ -244,7 +244,7 @@ BEGIN
     SELECT * INTO next FROM meshwork.undo_waits w WHERE w.flow = of_flow ORDER BY w.nth LIMIT 1;
     IF FOUND THEN
         IF next.nth > 0 AND NOT EXISTS (SELECT FROM meshwork.undoers u WHERE u.job = next.job)
-            AND EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = next.job AND s.state + 0 IN ({UNFINISHED}))
+            AND EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.id = next.job AND s.state + 0 IN ({UNFINISHED}))
         THEN
             is_partial := NOT meshwork.give_turn(next.job);
             followed := next.job || CASE WHEN NOT is_partial THEN meshwork.admit_undoers(ARRAY(
@@ -282,7 +282,7 @@ DECLARE
 BEGIN
     SELECT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = of_tenant AND h.serial_key = of_key), (
         SELECT s.id FROM meshwork.undoers u CROSS JOIN LATERAL (
-            SELECT s.id, s.seq FROM meshwork.job_states s
+            SELECT s.id, s.seq FROM ONLY meshwork.job_states s
             WHERE s.id = u.job AND s.state + 0 IN ({UNFINISHED}) AND s.due_by & {BLOCKED} = 0 OFFSET 0
         ) s WHERE u.tenant = of_tenant AND u.serial_key = of_key ORDER BY s.seq LIMIT 1
     ) INTO is_held, undoer;
@@ -291,7 +291,7 @@ BEGIN
     END IF;
     SELECT (array_agg(f.id) FILTER (WHERE place = 0))[1], (array_agg(f.due_by & {BLOCKED} = {BLOCKED} ORDER BY f.seq))[1]
     INTO front, is_next_blocked FROM unnest(ARRAY[0, {BEHIND}]) place CROSS JOIN LATERAL (
-        SELECT s.id, s.due_by, s.seq FROM meshwork.job_states s
+        SELECT s.id, s.due_by, s.seq FROM ONLY meshwork.job_states s
         WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = place ORDER BY s.seq LIMIT 1
     ) f;
     IF NOT (is_held OR is_next_blocked) THEN
@@ -319,10 +319,9 @@ BEGIN
     RETURN OLD;
 END $$;
 
-DO $$ BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.job_states'::regclass AND tgname = 'keep_until_unwound') THEN
-        CREATE TRIGGER keep_until_unwound BEFORE DELETE ON meshwork.job_states
-            FOR EACH ROW WHEN (OLD.has_steps AND OLD.awaited AND (OLD.state <> {SUCCEEDED} OR OLD.serial_key IS NOT NULL))
-            EXECUTE FUNCTION meshwork.keep_until_unwound();
-    END IF;
-END $$;
+DROP TRIGGER IF EXISTS keep_until_unwound ON meshwork.job_states;
+CREATE TRIGGER keep_until_unwound BEFORE DELETE ON meshwork.job_states
+    FOR EACH ROW WHEN (OLD.state IN ({DEAD}, {CANCELLED}) AND OLD.has_steps AND OLD.awaited) EXECUTE FUNCTION meshwork.keep_until_unwound();
+DROP TRIGGER IF EXISTS keep_until_unwound ON meshwork.successes;
+CREATE TRIGGER keep_until_unwound BEFORE DELETE ON meshwork.successes
+    FOR EACH ROW WHEN (OLD.has_steps AND OLD.awaited AND OLD.serial_key IS NOT NULL) EXECUTE FUNCTION meshwork.keep_until_unwound();

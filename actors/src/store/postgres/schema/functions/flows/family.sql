@@ -21,15 +21,15 @@ DECLARE
 BEGIN
     IF cardinality(arguments) = 1 THEN
         PERFORM meshwork.nudge_node(s.affinity, s.handler, s.priority, s.due_ms - me.steady_ms)
-        FROM meshwork.job_states s WHERE s.id = (new_jobs -> 0 ->> 'id')::uuid;
+        FROM ONLY meshwork.job_states s WHERE s.id = (new_jobs -> 0 ->> 'id')::uuid;
     ELSE
         PERFORM meshwork.nudge(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid)), me.steady_ms);
     END IF;
     IF related <> '[]' THEN
         it.followed := it.followed || meshwork.relate_jobs(related, it.made, NULL);
         PERFORM set_config('meshwork.fronts', concat_ws(',', nullif(current_setting('meshwork.fronts', true), ''), string_agg(s.id::text, ',')), true)
-        FROM meshwork.job_states s WHERE s.id = ANY (it.followed) AND s.due_by + 0 = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms + 0 <= me.steady_ms AND s.id = (
-            SELECT f.id FROM meshwork.job_states f WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
+        FROM ONLY meshwork.job_states s WHERE s.id = ANY (it.followed) AND s.due_by + 0 = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms + 0 <= me.steady_ms AND s.id = (
+            SELECT f.id FROM ONLY meshwork.job_states f WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
             ORDER BY f.due_by & {BEHIND}, f.seq LIMIT 1
         ) AND NOT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = s.tenant AND h.serial_key = s.serial_key OFFSET 0);
     END IF;
@@ -41,7 +41,7 @@ CREATE OR REPLACE FUNCTION meshwork.queue_fronts() RETURNS void LANGUAGE plpgsql
 DECLARE
     fronts uuid[] := string_to_array(current_setting('meshwork.fronts'), ',');
 BEGIN
-    UPDATE meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {MONOTONIC_CLOCK};
+    UPDATE ONLY meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {MONOTONIC_CLOCK};
 END $$;
 
 -- Identifies the node that wants to claim new children, and locks its lease. The request may hold rows that the node's
@@ -293,9 +293,10 @@ BEGIN
     RETURN NULL;
 END $$;
 
-DO $$ BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.job_states'::regclass AND tgname = 'forget_mail') THEN
-        CREATE TRIGGER forget_mail AFTER DELETE ON meshwork.job_states
-            FOR EACH ROW WHEN (OLD.has_steps OR OLD.awaited) EXECUTE FUNCTION meshwork.forget_mail();
-    END IF;
-END $$;
+-- Other rows leave `job_states` because they succeed, or because they are timers, which `delete_timers` cleans up after.
+DROP TRIGGER IF EXISTS forget_mail ON meshwork.job_states;
+CREATE TRIGGER forget_mail AFTER DELETE ON meshwork.job_states
+    FOR EACH ROW WHEN (OLD.state IN ({DEAD}, {CANCELLED}) AND (OLD.has_steps OR OLD.awaited)) EXECUTE FUNCTION meshwork.forget_mail();
+DROP TRIGGER IF EXISTS forget_mail ON meshwork.successes;
+CREATE TRIGGER forget_mail AFTER DELETE ON meshwork.successes
+    FOR EACH ROW WHEN (OLD.has_steps OR OLD.awaited) EXECUTE FUNCTION meshwork.forget_mail();

@@ -33,7 +33,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.nudge(jobs uuid[], now_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM meshwork.nudge_node(s.affinity, s.handler, max(s.priority), min(s.due_ms) - now_ms)
-    FROM meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY s.affinity, s.handler;
+    FROM ONLY meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY s.affinity, s.handler;
 END $$;
 
 -- Children tend to finish in order, so the search for an unfinished one begins with the last.
@@ -123,7 +123,7 @@ BEGIN
     ELSIF known.token <> flow_token OR known.awaits IS DISTINCT FROM sources OR is_ready THEN
         known.is_quiet := NOT is_ready AND (known.is_quiet OR known.token <> flow_token);
         UPDATE meshwork.steps w SET token = flow_token, awaits = sources, is_quiet = known.is_quiet WHERE w.job = flow AND w.name = step;
-        UPDATE meshwork.job_states s SET has_quiet_waits = true WHERE s.id = flow AND s.has_quiet_waits IS NULL AND known.is_quiet;
+        UPDATE ONLY meshwork.job_states s SET has_quiet_waits = true WHERE s.id = flow AND s.has_quiet_waits IS NULL AND known.is_quiet;
     END IF;
     IF answer.signal IS NOT NULL THEN
         UPDATE meshwork.mail m SET is_read = true, payload = NULL, read_by = known.seq WHERE meshwork.is_signal(m, flow, answer.ready, answer.signal);
@@ -152,7 +152,7 @@ BEGIN
             AND of_source = ANY (string_to_array(w.awaits, chr(10))) AND (meshwork.answer_to(of_job, of_source, w.wake_ms, NULL)).ready IS NOT NULL LIMIT 1;
     END IF;
     IF FOUND THEN
-        UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms AND ({IS_HALTED(s, now_ms)}) IS NOT TRUE
+        UPDATE ONLY meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms AND ({IS_HALTED(s, now_ms)}) IS NOT TRUE
         RETURNING meshwork.nudge_node(s.affinity, s.handler, s.priority, 0) INTO is_nudged;
     END IF;
 END $$;
@@ -163,7 +163,7 @@ BEGIN
     INSERT INTO meshwork.unsettled (job, source) SELECT DISTINCT unnest(jobs), of_source;
     -- An application's transaction can keep an expired job locked, and nodes must not spin on that.
     PERFORM pg_notify('meshwork', '{JOBS_DUE}') FROM unnest(jobs) u(id), meshwork.clock() c
-    WHERE (SELECT meshwork.is_expired(s, c.unix_ms, c.steady_ms) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT TRUE LIMIT 1;
+    WHERE (SELECT meshwork.is_expired(s, c.unix_ms, c.steady_ms) FROM ONLY meshwork.job_states s WHERE s.id = u.id) IS NOT TRUE LIMIT 1;
 END $$;
 
 -- Tells a job that an entry of a source has arrived: it wakes a snoozed job, and notifies the node of a running one.

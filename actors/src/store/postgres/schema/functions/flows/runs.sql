@@ -21,7 +21,7 @@ END $$;
 -- Makes a locked flow due, without a claim or anything that its attempts have left.
 CREATE OR REPLACE FUNCTION meshwork.reschedule(flow uuid, token_step integer) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET
+    UPDATE ONLY meshwork.job_states s SET
         state = {SCHEDULED}, due_by = s.due_by & ({BEHIND} | {BLOCKED}) | {MONOTONIC_CLOCK}, due_ms = meshwork.steady_ms(meshwork.unix_ms()),
         {START_OVER}, token = s.token + token_step
     WHERE s.id = flow;
@@ -42,10 +42,10 @@ BEGIN
         PERFORM meshwork.withdraw_steps(it.flow, it.token, it.withdraws);
     END IF;
     UPDATE meshwork.jobs j SET arguments = it.payload, first_arguments = CASE
-        WHEN (SELECT coalesce(s.fresh_run, 1) = 1 FROM meshwork.job_states s WHERE s.id = it.flow) THEN j.arguments
+        WHEN (SELECT coalesce(s.fresh_run, 1) = 1 FROM ONLY meshwork.job_states s WHERE s.id = it.flow) THEN j.arguments
         ELSE j.first_arguments
     END WHERE j.id = it.flow;
-    UPDATE meshwork.job_states s SET run = it.run + 1, fresh_run = it.run + 1, has_steps = true
+    UPDATE ONLY meshwork.job_states s SET run = it.run + 1, fresh_run = it.run + 1, has_steps = true
     WHERE s.id = it.flow RETURNING '"done"', CASE WHEN s.awaited THEN ARRAY[s.id] END INTO saved, followed;
     DELETE FROM meshwork.steps w WHERE w.job = it.flow;
     -- A round may have waited for the deletion of a child, which can add entries. A second copy of a received signal must
@@ -68,7 +68,7 @@ END $$;
 -- has answered the nth wait that names it in its result.
 CREATE OR REPLACE FUNCTION meshwork.note_readers(flow uuid) RETURNS void LANGUAGE plpgsql SET enable_hashjoin = on AS $$
 BEGIN
-    IF (SELECT s.fresh_run IS NULL FROM meshwork.job_states s WHERE s.id = flow) THEN
+    IF (SELECT s.fresh_run IS NULL FROM ONLY meshwork.job_states s WHERE s.id = flow) THEN
         WITH pairs AS MATERIALIZED (
             SELECT m.source, m.id, w.seq FROM (
                 SELECT m.source, m.id, row_number() OVER (PARTITION BY m.source ORDER BY min(m.seq)) AS nth
@@ -159,7 +159,7 @@ BEGIN
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = {DISCARDED_SOURCE}, payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 
-    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1 WHERE s.id = flow;
+    UPDATE ONLY meshwork.job_states s SET run = coalesce(s.run, 1) + 1 WHERE s.id = flow;
     PERFORM meshwork.reschedule(flow, 1) WHERE NOT is_revived;
     followed := followed || flow;
 END $$;

@@ -27,7 +27,7 @@ EXCEPTION
     WHEN SQLSTATE 'MW004' THEN RETURN receiver;
     WHEN serialization_failure OR lock_not_available THEN RETURN (
         SELECT s.id FROM meshwork.job_states s WHERE s.id = coalesce(job, (
-            SELECT h.id FROM meshwork.job_states h
+            SELECT h.id FROM ONLY meshwork.job_states h
             WHERE h.unique_of = of_handler AND h.tenant = of_tenant AND h.unique_key = key AND h.state IN ({UNFINISHED})
                 AND meshwork.is_expired(h, c.unix_ms, c.steady_ms) IS NOT TRUE
         )) AND s.is_crowded IS NULL AND s.state + 0 IN ({UNFINISHED})
@@ -67,8 +67,8 @@ BEGIN
     END IF;
     SELECT nullif(count(*) >= {UNREAD_SIGNALS_MAX} / 2, false) INTO crowded FROM meshwork.mail m
     WHERE meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, OLD.job::text)};
-    UPDATE meshwork.job_states s SET is_crowded = crowded WHERE s.id = (
-        SELECT l.id FROM meshwork.job_states l WHERE l.id = OLD.job AND l.is_crowded IS DISTINCT FROM crowded FOR NO KEY UPDATE SKIP LOCKED
+    UPDATE ONLY meshwork.job_states s SET is_crowded = crowded WHERE s.id = (
+        SELECT l.id FROM ONLY meshwork.job_states l WHERE l.id = OLD.job AND l.is_crowded IS DISTINCT FROM crowded FOR NO KEY UPDATE SKIP LOCKED
     );
     RETURN NULL;
 END $$;

@@ -31,7 +31,7 @@ BEGIN
         now_ms := meshwork.steady_ms(wall_ms);
         sent_to := {SIGNAL_ADDRESS(handler, tenant, unique_key, name, id)};
         SELECT h.id, m.job, m.is_read OR m.job = h.id INTO job, earlier, is_repeat FROM (SELECT (
-            SELECT s.id FROM meshwork.job_states s
+            SELECT s.id FROM ONLY meshwork.job_states s
             WHERE s.unique_of = handler AND s.tenant = tenant AND s.unique_key = unique_key AND s.state IN ({UNFINISHED})
                 AND meshwork.is_expired(s, wall_ms, now_ms) IS NOT TRUE
         ) OFFSET 0) h LEFT JOIN (SELECT m.job, m.is_read FROM meshwork.mail m WHERE m.address = sent_to ORDER BY m.is_read DESC LIMIT 1) m ON true;

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION meshwork.fence_step() RETURNS trigger LANGUAGE plpgsq
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = NEW.job AND {RUNS_WITH(NEW.token)};
+    UPDATE ONLY meshwork.job_states s SET has_steps = true WHERE s.id = NEW.job AND {RUNS_WITH(NEW.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', NEW.name USING ERRCODE = 'MW001';
     END IF;
@@ -50,7 +50,7 @@ DECLARE
     attempt_number integer;
 BEGIN
     SELECT * INTO it FROM json_to_record(step::json) u(job uuid, token bigint, name text, result text);
-    SELECT s.attempts INTO attempt_number FROM meshwork.job_states s
+    SELECT s.attempts INTO attempt_number FROM ONLY meshwork.job_states s
         WHERE s.id = it.job AND {RUNS_WITH(it.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', it.name USING ERRCODE = 'MW001';
@@ -89,7 +89,7 @@ DECLARE
 BEGIN
     SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.version, s.tenant,
         CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
-    INTO flow FROM meshwork.job_states s
+    INTO flow FROM ONLY meshwork.job_states s
     WHERE s.id = it.job AND {RUNS_WITH(it.token)} FOR NO KEY UPDATE;
     -- Only a new statement sees what the previous holder of the lock has stored.
     SELECT * INTO known FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
@@ -101,7 +101,7 @@ BEGIN
         OR it.version <> coalesce(flow.version, 0)
     THEN
         it.version := CASE WHEN known.seq IS NULL THEN it.version END;
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             has_steps = true, awaited = s.awaited OR coalesce(it.tie, flow.held_key) IS NOT NULL,
             attempts = CASE WHEN it.renews_attempts THEN 1 ELSE s.attempts END,
             crashes = CASE WHEN it.renews_attempts THEN 0 ELSE s.crashes END,

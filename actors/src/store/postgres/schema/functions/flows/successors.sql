@@ -11,7 +11,7 @@ DECLARE
     holder uuid;
 BEGIN
     WHILE it.successor IS NOT NULL LOOP
-        SELECT s.id INTO holder FROM meshwork.job_states s
+        SELECT s.id INTO holder FROM ONLY meshwork.job_states s
         WHERE s.unique_of = it.handler AND s.tenant = it.tenant AND s.unique_key = it."unique" AND s.state IN ({UNFINISHED})
             AND meshwork.is_expired(s, me.unix_ms, me.steady_ms) IS NOT TRUE;
         IF NOT FOUND THEN
@@ -21,10 +21,10 @@ BEGIN
             outcome := CASE WHEN FOUND THEN 'stored' ELSE 'unknown' END;
             RETURN;
         ELSIF may_wait THEN
-            PERFORM FROM meshwork.job_states s WHERE s.id = holder AND s.state + 0 IN ({UNFINISHED}) FOR NO KEY UPDATE;
+            PERFORM FROM ONLY meshwork.job_states s WHERE s.id = holder AND s.state + 0 IN ({UNFINISHED}) FOR NO KEY UPDATE;
             EXIT WHEN FOUND;
         ELSE
-            PERFORM FROM meshwork.job_states s WHERE s.id = holder AND s.state + 0 IN ({UNFINISHED}) FOR NO KEY UPDATE SKIP LOCKED;
+            PERFORM FROM ONLY meshwork.job_states s WHERE s.id = holder AND s.state + 0 IN ({UNFINISHED}) FOR NO KEY UPDATE SKIP LOCKED;
             EXIT WHEN FOUND;
             outcome := 'busy';
             RETURN;
@@ -70,7 +70,7 @@ BEGIN
         me, json_build_array(request -> 'jobs' -> 0 || jsonb_build_object('id', new_id, 'enqueued_ms', me.unix_ms)),
         ARRAY[request -> 'arguments' ->> 0], jsonb_set(request -> 'related', ARRAY['0', 'id'], to_jsonb(new_id))
     );
-    SELECT s.id INTO heir FROM meshwork.job_states s
+    SELECT s.id INTO heir FROM ONLY meshwork.job_states s
     WHERE s.unique_of = it.unique_of AND s.tenant = it.tenant AND s.unique_key = it.unique_key AND s.state IN ({UNFINISHED})
     FOR NO KEY UPDATE SKIP LOCKED;
     is_partial := NOT FOUND;

@@ -12,7 +12,7 @@ BEGIN
             ' ', (SELECT n.id FROM meshwork.nodes n WHERE n.seq = o.affinity), level,
             greatest(me.steady_ms - min(o.due_ms), 0), r.tenant
         ) FROM (
-            SELECT s.affinity, s.has_key, s.due_ms FROM meshwork.job_states s
+            SELECT s.affinity, s.has_key, s.due_ms FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
                 AND meshwork.may_take(s, me)
@@ -26,7 +26,7 @@ CREATE OR REPLACE FUNCTION meshwork.fresh(me meshwork.caller, r meshwork.range, 
 RETURNS text[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level FROM meshwork.job_states s
+        SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level AND s.tenant = r.tenant
             AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node) AND NOT s.has_key
         ORDER BY s.due_ms, s.seq LIMIT {SKIPPED_JOBS_MAX}
@@ -61,7 +61,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off {INDEX_ORDER}
         WHERE m.id = keyed_jobs.name AND (h.queue = '' OR meshwork.may_claim(h.queue, p.paused, m.queues)) OFFSET 0
     ) lane
     CROSS JOIN LATERAL (
-        SELECT s.id, s.due_ms, s.seq FROM meshwork.job_states s
+        SELECT s.id, s.due_ms, s.seq FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.has_key AND s.handler = lane.handler AND s.affinity = n.seq AND s.priority = u.level
             AND s.tenant = u.tenant AND s.due_ms >= (SELECT c.steady_ms FROM meshwork.clock() c) - u.age_ms - 1000
             AND meshwork.may_claim(s.queue, lane.paused, lane.queues)
@@ -79,9 +79,9 @@ BEGIN
     WITH moved AS MATERIALIZED (
         SELECT l.id, (SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node) AS node
         FROM unnest(ids, nodes) u(id, node) CROSS JOIN LATERAL (
-            SELECT s.id FROM meshwork.job_states s WHERE s.id = u.id AND s.state + 0 = {QUEUED} FOR NO KEY UPDATE SKIP LOCKED
+            SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = u.id AND s.state + 0 = {QUEUED} FOR NO KEY UPDATE SKIP LOCKED
         ) l
     )
-    UPDATE meshwork.job_states s SET affinity = m.node FROM moved m WHERE s.id = ANY (ARRAY[m.id]) AND m.node IS NOT NULL;
+    UPDATE ONLY meshwork.job_states s SET affinity = m.node FROM moved m WHERE s.id = ANY (ARRAY[m.id]) AND m.node IS NOT NULL;
     RETURN true;
 END $$;

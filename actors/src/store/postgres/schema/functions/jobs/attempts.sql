@@ -27,7 +27,7 @@ DECLARE
     done bigint[];
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s
+        UPDATE ONLY meshwork.job_states s
         SET started = first_stamp + u.nth, started_ms = me.unix_ms, attempts = s.attempts + (s.started IS NULL)::integer
         FROM unnest(ids) WITH ORDINALITY u(id, nth)
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node AND (
@@ -38,7 +38,7 @@ BEGIN
     )
     SELECT array_agg(nth) INTO done FROM changed;
     IF cardinality(me.paused) > 0 THEN
-        UPDATE meshwork.job_states s SET {RELEASE}
+        UPDATE ONLY meshwork.job_states s SET {RELEASE}
         FROM unnest(ids, tokens) u(id, token)
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node
             AND s.started IS NULL AND coalesce(s.queue, 'default') = ANY (me.paused) AND NOT meshwork.is_being_expired(s);
@@ -55,7 +55,7 @@ END $$;
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
 -- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.
 --
--- `logs` is an object with positions as its keys.
+-- No claim is listed twice. `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
     aheads_ms bigint[], runs_ms bigint[], are_interrupted boolean[], texts text[], logs jsonb,
@@ -67,28 +67,36 @@ BEGIN
         INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, log, started_ms, ran_ms)
         SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text, logs ->> u.ordinality::text,
             s.started_ms + coalesce(aheads_ms[u.ordinality], 0), runs_ms[u.ordinality]
-        FROM (
-            SELECT DISTINCT ON (id, token) * FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
-            ORDER BY id, token, ordinality
-        ) u
-        JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
+        JOIN ONLY meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
         WHERE u.state IN ({FAILED}, {DEAD}) AND {RUNS_WITH(u.token)}
         ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms;
         DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (ids) AND e.token <= (
             SELECT o.token FROM meshwork.attempt_errors o WHERE o.job = e.job ORDER BY o.token DESC LIMIT 1 OFFSET {ATTEMPT_ERRORS_MAX}
         );
     END IF;
-    WITH changed AS (
-        UPDATE meshwork.job_states s SET {END_ATTEMPT(
-            e.state, e.is_retried, are_interrupted[u.nth], u.text,
-            delays_ms[u.nth], aheads_ms[u.nth], runs_ms[u.nth]
-        )}
-        FROM unnest(texts) WITH ORDINALITY u(text, nth),
-            LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
-        WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND {RUNS_WITH(tokens[u.nth])}
-        RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
-    )
-    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed), bool_or(awaited) INTO done, followed, is_awaited FROM changed;
+    IF {SUCCEEDED} = ANY (states) THEN
+        WITH succeeded AS (
+            DELETE FROM ONLY meshwork.job_states s USING unnest(texts) WITH ORDINALITY u(text, nth),
+                LATERAL (SELECT coalesce(aheads_ms[u.nth], 0) AS ahead_ms) e
+            WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND states[u.nth] = {SUCCEEDED} AND {RUNS_WITH(tokens[u.nth])}
+            RETURNING {SUCCESS(u.text, me.unix_ms, s.started_ms + e.ahead_ms, runs_ms[u.nth], s.owner, s.attempts)}, u.nth
+        ),
+        stored AS ({STORE_SUCCESSES})
+        SELECT array_agg(nth), array_agg(id) FILTER (WHERE serial_key IS NOT NULL OR awaited), bool_or(awaited)
+        INTO done, followed, is_awaited FROM succeeded;
+    END IF;
+    IF {SUCCEEDED} <> ANY (states) THEN
+        WITH changed AS (
+            UPDATE ONLY meshwork.job_states s SET {END_ATTEMPT(e.state, e.is_retried, are_interrupted[u.nth], u.text, delays_ms[u.nth])}
+            FROM unnest(texts) WITH ORDINALITY u(text, nth),
+                LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
+            WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND e.state <> {SUCCEEDED} AND {RUNS_WITH(tokens[u.nth])}
+            RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
+        )
+        SELECT done || array_agg(nth), followed || array_agg(id) FILTER (WHERE is_followed), greatest(is_awaited, bool_or(awaited))
+        INTO done, followed, is_awaited FROM changed;
+    END IF;
     IF {DEAD} = ANY (states) THEN
         PERFORM meshwork.report_deaths(ARRAY(SELECT ids[nth] FROM unnest(done) nth WHERE states[nth] = {DEAD}));
     END IF;
@@ -105,6 +113,13 @@ BEGIN
     END IF;
 END $$;
 
+-- Moves those of `jobs` to `successes` that an update has given the success of another job.
+CREATE OR REPLACE FUNCTION meshwork.move_successes(jobs uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    WITH succeeded AS (DELETE FROM ONLY meshwork.job_states s WHERE s.id = ANY (jobs) AND s.state + 0 = {SUCCEEDED} RETURNING s.*)
+    {STORE_SUCCESSES};
+END $$;
+
 -- Ends a job in its handler's transaction, or undoes that: a run that has lost its job commits nothing. Where others
 -- wait for it, the node that has run it is told with the commit, and settles that.
 CREATE OR REPLACE FUNCTION meshwork.finish(job uuid, job_token bigint, job_result text) RETURNS void
@@ -112,12 +127,14 @@ LANGUAGE plpgsql AS $$
 DECLARE
     ended record;
 BEGIN
-    UPDATE meshwork.job_states s SET {SUCCEED(job_result, c.unix_ms)}
-        FROM meshwork.clock() c
-        WHERE s.id = job AND {RUNS_WITH(job_token)}
-        RETURNING s.priority, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner) AS node,
-            s.serial_key IS NOT NULL OR s.awaited AS is_followed, s.has_steps AND s.unique_key IS NOT NULL AS may_pass_signals
-        INTO ended;
+    WITH succeeded AS (
+        DELETE FROM ONLY meshwork.job_states s WHERE s.id = job AND {RUNS_WITH(job_token)}
+        RETURNING {SUCCESS(job_result, meshwork.unix_ms(), s.started_ms, s.ran_ms, s.owner, s.attempts)}
+    ),
+    stored AS ({STORE_SUCCESSES})
+    SELECT s.priority, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner) AS node,
+        s.serial_key IS NOT NULL OR s.awaited AS is_followed, s.has_steps AND s.unique_key IS NOT NULL AS may_pass_signals
+    INTO ended FROM succeeded s;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'the job has a new owner' USING ERRCODE = 'MW001';
     END IF;

@@ -15,13 +15,13 @@ BEGIN
         FROM unnest(lanes) lane
         CROSS JOIN (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(due_by, now_ms)
         CROSS JOIN LATERAL (
-            SELECT FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = lane AND s.due_by = k.due_by
+            SELECT FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = lane AND s.due_by = k.due_by
                 AND s.due_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
         ) any_job
     ),
     due AS MATERIALIZED (
         SELECT l.id, late.now_ms FROM late CROSS JOIN LATERAL (
-            SELECT s.id FROM meshwork.job_states s
+            SELECT s.id FROM ONLY meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = late.lane AND s.due_by = late.due_by
                 AND s.due_ms BETWEEN coalesce(from_ms + late.now_ms - me.steady_ms, 0) AND late.now_ms
                 AND meshwork.may_take(s, me)
@@ -29,7 +29,7 @@ BEGIN
         ) l
     ),
     changed AS (
-        UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
+        UPDATE ONLY meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
             {END_SNOOZE}
         FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
     )
@@ -54,7 +54,7 @@ DECLARE
 BEGIN
     IF own_from IS NOT NULL THEN
         own := ARRAY(
-            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, false)::meshwork.candidate FROM meshwork.job_states s
+            SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, true, r.tenant, false)::meshwork.candidate FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.has_key AND s.handler = r.lane AND s.affinity = me.node AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (own_from[1], own_from[2]) AND s.due_ms <= own_until_ms
                 AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
@@ -66,7 +66,7 @@ BEGIN
     END IF;
     RETURN own || ARRAY(
         SELECT ROW(s.id, s.ctid, s.due_ms, s.seq, false, r.tenant, s.has_key AND s.affinity <> me.node)::meshwork.candidate
-        FROM meshwork.job_states s
+        FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
             AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
@@ -128,7 +128,7 @@ DECLARE
     jobs bytea[];
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             {CLAIM(first_stamp + u.ordinality)}, due_by = s.due_by & {CLOCK_BIT},
             started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j, request) THEN first_stamp + u.ordinality END,
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j, request))::integer
@@ -466,16 +466,16 @@ DECLARE
 BEGIN
     -- Only a search notices that it needs floors.
     IF claims % 64 > 0 AND (request -> 'max')::integer > 1 AND NOT (memory ? 'floors' OR request ?| '{queues, skipped}') THEN
-        SELECT s.id, s.ctid, s.handler INTO next FROM meshwork.job_states s
+        SELECT s.id, s.ctid, s.handler INTO next FROM ONLY meshwork.job_states s
         WHERE s.id = (
             SELECT n.id FROM meshwork.job_states f CROSS JOIN LATERAL (
-                SELECT n.id FROM meshwork.job_states n WHERE n.tenant = f.tenant AND n.serial_key = f.serial_key AND n.state IN ({UNFINISHED})
+                SELECT n.id FROM ONLY meshwork.job_states n WHERE n.tenant = f.tenant AND n.serial_key = f.serial_key AND n.state IN ({UNFINISHED})
                 ORDER BY n.due_by & {BEHIND}, n.seq LIMIT 1
             ) n WHERE f.id = finished AND NOT f.awaited
         ) AND s.state + 0 = {SCHEDULED} AND s.due_by = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms <= me.steady_ms AND NOT s.suspect
             AND s.limit_key IS NULL AND meshwork.may_take(s, me) AND NOT memory -> 'cursors' ? s.priority::text
             AND (s.affinity = me.node OR NOT s.has_key AND (s.stamp IS NOT NULL OR s.affinity = {ANY_NODE}))
-            AND NOT EXISTS (SELECT FROM meshwork.job_states q WHERE q.state = {QUEUED} AND q.handler + 0 > 0)
+            AND NOT EXISTS (SELECT FROM ONLY meshwork.job_states q WHERE q.state = {QUEUED} AND q.handler + 0 > 0)
         FOR NO KEY UPDATE SKIP LOCKED;
     END IF;
     IF FOUND THEN

@@ -61,7 +61,7 @@ BEGIN
         others := meshwork.reopen_entries(ids);
     END IF;
     WITH hidden AS (
-        UPDATE meshwork.job_states s SET {HIDE}, awaited = true
+        UPDATE ONLY meshwork.job_states s SET {HIDE}, awaited = true
         FROM unnest(ids) WITH ORDINALITY u(id, nth)
         CROSS JOIN LATERAL (
             SELECT j.handler, j.debounce_key, j.debounce_max_ms - j.delay_ms AS slack_ms FROM meshwork.jobs j
@@ -85,7 +85,7 @@ END $$;
 -- Makes `job` a replaced member of the burst that `leader` leads. Both rows are locked.
 CREATE OR REPLACE FUNCTION meshwork.replace_job(job uuid, leader uuid, burst bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET {HIDE}, owner = NULL, error = NULL, replaced_by = leader
+    UPDATE ONLY meshwork.job_states s SET {HIDE}, owner = NULL, error = NULL, replaced_by = leader
         WHERE s.id = replace_job.job;
     UPDATE meshwork.debounced d SET role = {REPLACED}, turn = burst WHERE d.job = replace_job.job;
 END $$;
@@ -98,8 +98,8 @@ BEGIN
         UPDATE meshwork.debounced d SET turn = leader.turn
         WHERE d.key = arrival.key AND d.role + 0 = {REPLACED} AND d.turn = arrival.turn RETURNING d.job
     )
-    UPDATE meshwork.job_states SET replaced_by = leader.job WHERE id = ANY (ARRAY(
-        SELECT s.id FROM meshwork.job_states s
+    UPDATE ONLY meshwork.job_states SET replaced_by = leader.job WHERE id = ANY (ARRAY(
+        SELECT s.id FROM ONLY meshwork.job_states s
         WHERE s.id = ANY (ARRAY(SELECT job FROM joined)) AND s.state + 0 = {SCHEDULED} AND s.replaced_by <> leader.job
         FOR NO KEY UPDATE SKIP LOCKED
     ));
@@ -115,7 +115,7 @@ BEGIN
     newer.turn := older.turn;
     PERFORM meshwork.replace_job(older.job, newer.job, older.turn);
     UPDATE meshwork.debounced d SET role = {LEADER}, turn = newer.turn, deadline_ms = newer.deadline_ms WHERE d.job = newer.job;
-    UPDATE meshwork.job_states s SET due_ms = newer.deadline_ms WHERE s.id = newer.job AND s.due_ms > newer.deadline_ms;
+    UPDATE ONLY meshwork.job_states s SET due_ms = newer.deadline_ms WHERE s.id = newer.job AND s.due_ms > newer.deadline_ms;
 END $$;
 
 -- Makes the front leader replace the older dead and cancelled leaders of its key. They keep their outcome.
@@ -127,11 +127,11 @@ BEGIN
         RETURN;
     END IF;
     dead := ARRAY(
-        SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (dead) AND s.state + 0 IN ({DEAD}, {CANCELLED})
+        SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = ANY (dead) AND s.state + 0 IN ({DEAD}, {CANCELLED})
             AND (front.source <> 'replay' OR s.seq + 0 < (SELECT f.seq FROM meshwork.job_states f WHERE f.id = front.job))
         FOR NO KEY UPDATE SKIP LOCKED
     );
-    UPDATE meshwork.job_states s SET replaced_by = front.job WHERE s.id = ANY (dead);
+    UPDATE ONLY meshwork.job_states s SET replaced_by = front.job WHERE s.id = ANY (dead);
     DELETE FROM meshwork.debounced d WHERE d.job = ANY (dead);
 END $$;
 
@@ -152,7 +152,7 @@ BEGIN
     ),
     forgotten AS (DELETE FROM meshwork.debounced d WHERE d.job = ANY (ARRAY(SELECT id FROM free))),
     finished AS (
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             state = outcome.state, cause = outcome.cause, result = outcome.result, error = outcome.error,
             attempts = CASE WHEN outcome.state = {DEAD} THEN outcome.attempts ELSE s.attempts END,
             replaced_by = leader.job, finished_ms = outcome.finished_ms
@@ -162,6 +162,7 @@ BEGIN
     SELECT (SELECT count(*) FROM members), (SELECT count(*) FROM free) = (SELECT count(*) FROM members), ARRAY(
         SELECT id FROM finished
     ) INTO shared, is_done, followed;
+    PERFORM meshwork.move_successes(followed) WHERE outcome.state = {SUCCEEDED};
     -- A statement of its own sees the dependants that were noted before the rows were locked.
     followed := ARRAY(
         SELECT u.id FROM unnest(followed) u(id) WHERE EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = u.id OFFSET 0)
@@ -194,7 +195,7 @@ DECLARE
 BEGIN
     is_done := true;
     DELETE FROM meshwork.debounced d WHERE d.job = ANY (changed) AND d.role = {REPLACED}
-        AND EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = d.job AND s.state + 0 = {CANCELLED} OFFSET 0);
+        AND EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.id = d.job AND s.state + 0 = {CANCELLED} OFFSET 0);
 
     FOR it IN SELECT * FROM meshwork.debounced d WHERE d.key = of_key AND d.role + 0 = {LEADER} ORDER BY d.turn LOOP
         SELECT * INTO own FROM meshwork.job_states s WHERE s.id = it.job FOR NO KEY UPDATE SKIP LOCKED;
@@ -260,7 +261,7 @@ BEGIN
         END IF;
     END LOOP;
 
-    UPDATE meshwork.job_states s SET due_by = {MONOTONIC_CLOCK} WHERE s.id = front.job AND s.due_by = {HIDDEN} RETURNING * INTO own;
+    UPDATE ONLY meshwork.job_states s SET due_by = {MONOTONIC_CLOCK} WHERE s.id = front.job AND s.due_by = {HIDDEN} RETURNING * INTO own;
     IF FOUND AND was_behind THEN
         PERFORM pg_notify('meshwork', format('%s %s 0', n.id, own.priority)) FROM meshwork.nodes n WHERE n.seq = own.affinity;
     END IF;

@@ -86,7 +86,7 @@ BEGIN
     LOOP
         WITH taken AS MATERIALIZED (
             SELECT s.id, s.inherits, CASE WHEN s.inherits & 1 = 1 THEN w.queue ELSE s.queue END AS queue
-            FROM meshwork.job_states s WHERE s.inherits IS NOT NULL AND s.handler = w.seq
+            FROM ONLY meshwork.job_states s WHERE s.inherits IS NOT NULL AND s.handler = w.seq
             LIMIT 1024 FOR NO KEY UPDATE SKIP LOCKED
         ),
         bodies AS (
@@ -94,10 +94,10 @@ BEGIN
                 queue = t.queue, max_attempts = CASE WHEN t.inherits & 2 = 2 THEN w.max_attempts ELSE j.max_attempts END
             FROM taken t WHERE j.id = ANY (ARRAY[t.id])
         )
-        UPDATE meshwork.job_states s
+        UPDATE ONLY meshwork.job_states s
         SET inherits = NULL, queue = t.queue, handler = meshwork.lane(w.name, coalesce(t.queue, 'default'))
         FROM taken t WHERE s.id = ANY (ARRAY[t.id]);
-        has_more := has_more OR EXISTS (SELECT FROM meshwork.job_states s WHERE s.inherits IS NOT NULL AND s.handler = w.seq);
+        has_more := has_more OR EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.inherits IS NOT NULL AND s.handler = w.seq);
     END LOOP;
     IF has_more THEN
         PERFORM meshwork.request_defaults(), pg_notify('meshwork', '{JOBS_DUE}');

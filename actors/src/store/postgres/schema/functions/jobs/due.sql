@@ -56,14 +56,14 @@ DECLARE
     search meshwork.search;
 BEGIN
     SELECT array_agg(h.seq), array_agg(h.name), min(least((
-        SELECT s.due_ms - me.unix_ms FROM meshwork.job_states s
+        SELECT s.due_ms - me.unix_ms FROM ONLY meshwork.job_states s
         WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {WALL_CLOCK}
             AND s.due_ms >= coalesce(from_ms + me.unix_ms - me.steady_ms, 0)
             AND s.due_ms <= CASE WHEN h.queue = '' THEN meshwork.after(me.unix_ms, horizon_ms) ELSE never END
             AND meshwork.may_take(s, me)
         ORDER BY s.due_ms LIMIT 1
     ), (
-        SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
+        SELECT s.due_ms - me.steady_ms FROM ONLY meshwork.job_states s
         WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {MONOTONIC_CLOCK} AND s.due_ms >= coalesce(from_ms, 0)
             AND s.due_ms <= CASE WHEN h.queue = '' THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
             AND meshwork.may_take(s, me)
@@ -116,13 +116,13 @@ BEGIN
     END IF;
     IF is_descending THEN
         levels := ARRAY(SELECT coalesce((
-            SELECT s.priority FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = u.lane
+            SELECT s.priority FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = u.lane
                 AND s.priority < beyond AND s.priority > coalesce(known[u.nth], -32769)
             ORDER BY s.priority DESC LIMIT 1
         ), known[u.nth]) FROM unnest(search.lanes) WITH ORDINALITY u(lane, nth));
     ELSE
         levels := ARRAY(SELECT coalesce((
-            SELECT s.priority FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = u.lane
+            SELECT s.priority FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = u.lane
                 AND s.priority > beyond AND s.priority < coalesce(known[u.nth], 32768)
             ORDER BY s.priority LIMIT 1
         ), known[u.nth]) FROM unnest(search.lanes) WITH ORDINALITY u(lane, nth));
@@ -143,11 +143,11 @@ DECLARE
     from_seq bigint := coalesce((floor ->> 1)::bigint, 0);
 BEGIN
     IF high IS NULL THEN
-        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
             AND meshwork.may_take(s, me) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
     ELSE
-        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM meshwork.job_states s
+        SELECT s.tenant, s.due_ms, s.seq INTO tenant, due_ms, seq FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = lane AND s.priority = level AND s.tenant >= low
             AND s.tenant < high AND (s.due_ms, s.seq) >= (from_ms, from_seq)
             AND meshwork.may_take(s, me) ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1;
@@ -274,7 +274,7 @@ DECLARE
 BEGIN
     RETURN EXISTS (SELECT FROM meshwork.unsettled u WHERE u.seq > from_seq) OR EXISTS (
         SELECT FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
-            SELECT FROM meshwork.job_states s
+            SELECT FROM ONLY meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {QUEUED}, {CLAIMED}) AND s.expires_by = k.expires_by AND s.started IS NULL
                 AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
         ) late

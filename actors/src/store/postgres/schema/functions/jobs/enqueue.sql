@@ -260,7 +260,13 @@ BEGIN
         -- Nodes ignore an invalid trace context.
         left(enqueue.traceparent || coalesce(' ' || nullif(enqueue.tracestate, ''), ''), 1024),
         nullif(enqueue.queue, 'default'), enqueue.metadata
-    );
+    ) ON CONFLICT DO NOTHING;
+    IF NOT FOUND THEN
+        -- A job with this id has succeeded.
+        DELETE FROM ONLY meshwork.job_states s WHERE s.id = job;
+        PERFORM meshwork.check_repeat(job, enqueue.tenant, enqueue.handler, enqueue.arguments) WHERE enqueue.checks_id;
+        RETURN job;
+    END IF;
     IF cardinality(named) > 0 THEN
         INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, has_ended)
             SELECT job, u.nth - 1, u.id,

@@ -11,7 +11,7 @@ CREATE OR REPLACE FUNCTION meshwork.cancel_expired(jobs uuid[], unix_ms bigint, 
 LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET state = {CANCELLED}, cause = {EXPIRED}, owner = NULL, finished_ms = unix_ms
+        UPDATE ONLY meshwork.job_states s SET state = {CANCELLED}, cause = {EXPIRED}, owner = NULL, finished_ms = unix_ms
         WHERE s.id = ANY (jobs) AND meshwork.is_expired(s, unix_ms, steady_ms)
         RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited OR s.handler = 0 AS is_followed
     )
@@ -33,7 +33,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.is_being_expired(job meshwork.job_states) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF (SELECT meshwork.is_expired(job, c.unix_ms, c.steady_ms) FROM meshwork.clock() c) THEN
-        PERFORM FROM meshwork.job_states s WHERE s.id = job.id FOR NO KEY UPDATE SKIP LOCKED;
+        PERFORM FROM ONLY meshwork.job_states s WHERE s.id = job.id FOR NO KEY UPDATE SKIP LOCKED;
         RETURN NOT FOUND;
     END IF;
     RETURN false;
@@ -59,7 +59,7 @@ BEGIN
             AND NOT EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0)
         WINDOW of_key AS (PARTITION BY u.handler, u.tenant, u.unique_key ORDER BY u.ordinality)
     ) u LEFT JOIN LATERAL (
-        SELECT s.id, meshwork.is_expired(s, me.unix_ms, me.steady_ms) FROM meshwork.job_states s
+        SELECT s.id, meshwork.is_expired(s, me.unix_ms, me.steady_ms) FROM ONLY meshwork.job_states s
         WHERE s.unique_of = u.handler AND s.tenant = u.tenant AND s.unique_key = u.unique_key
             AND s.state IN ({UNFINISHED}) OFFSET 0
     ) h ON true;

@@ -16,7 +16,7 @@ DECLARE
 BEGIN
     FOR dead IN
         SELECT s.id, s.token, s.affinity, CASE WHEN s.state = {DEAD} THEN s.error ELSE '{EXPIRED_ERROR}' END AS error
-        FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
+        FROM ONLY meshwork.job_states s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id])
         WHERE s.id = ANY (jobs) AND meshwork.has_failure_handler(j.handler) ORDER BY s.seq
     LOOP
         me := meshwork.store_caller();

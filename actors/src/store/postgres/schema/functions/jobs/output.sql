@@ -16,7 +16,7 @@ BEGIN
         SELECT u.*, s.is_marked
         FROM unnest(ids, tokens) WITH ORDINALITY u(id, token, nth)
         LEFT JOIN LATERAL (
-            SELECT s.has_output IS TRUE AS is_marked FROM meshwork.job_states s
+            SELECT s.has_output IS TRUE AS is_marked FROM ONLY meshwork.job_states s
             WHERE s.id = u.id AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE SKIP LOCKED
         ) s ON true
     ),
@@ -27,13 +27,13 @@ BEGIN
     )
     SELECT
         array_agg(CASE WHEN g.is_marked IS NOT NULL THEN true WHEN (
-            SELECT s.token = g.token AND s.state = {CLAIMED} AND s.started IS NOT NULL FROM meshwork.job_states s WHERE s.id = g.id
+            SELECT s.token = g.token AND s.state = {CLAIMED} AND s.started IS NOT NULL FROM ONLY meshwork.job_states s WHERE s.id = g.id
         ) IS NOT TRUE THEN false END ORDER BY g.nth),
         array_agg(g.id) FILTER (WHERE NOT g.is_marked),
         array_agg(g.nth::integer) FILTER (WHERE g.is_marked AND keeps_from[g.nth] > 0)
     INTO answers, unmarked, overfull FROM given g;
     IF unmarked IS NOT NULL THEN
-        UPDATE meshwork.job_states s SET has_steps = true, has_output = true WHERE s.id = ANY (unmarked);
+        UPDATE ONLY meshwork.job_states s SET has_steps = true, has_output = true WHERE s.id = ANY (unmarked);
     END IF;
     FOREACH i IN ARRAY coalesce(overfull, '{}') LOOP
         DELETE FROM meshwork.output o WHERE o.job = ids[i] AND o.next_offset < (

@@ -56,7 +56,7 @@ BEGIN
         WHERE me.is_live AND n.seq = me.node AND n.generation = of_generation AND NOT n.reaped
         RETURNING n.renewals, n.must_drain INTO renewed, is_drain_requested;
     oldest_version := (SELECT s.oldest FROM meshwork.store s);
-    SELECT array_agg(s.id), array_agg(s.token) INTO ids, tokens FROM meshwork.job_states s
+    SELECT array_agg(s.id), array_agg(s.token) INTO ids, tokens FROM ONLY meshwork.job_states s
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.cancelled AND s.started IS NOT NULL;
     is_untidy := meshwork.is_untidy(me, memory::jsonb);
 END $$;
@@ -79,7 +79,7 @@ BEGIN
     IF expires THEN
         expired := meshwork.expire_jobs(ARRAY(
             SELECT l.id FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
-                SELECT s.id FROM meshwork.job_states s
+                SELECT s.id FROM ONLY meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {QUEUED}, {CLAIMED}) AND s.expires_by = k.expires_by AND s.started IS NULL
                     AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms
                 ORDER BY s.expires_ms LIMIT {EXPIRE_MAX} FOR NO KEY UPDATE SKIP LOCKED
@@ -95,7 +95,7 @@ BEGIN
         array_agg(job), array_agg(nullif(source, '{FAILURE_SUFFIX}'))
     INTO rest, unreported, receivers, sources FROM (SELECT DISTINCT * FROM taken ORDER BY job) t;
     -- `enqueue` creates no lanes, because that would make others wait for its caller's transaction.
-    UPDATE meshwork.job_states s SET queue = j.queue,
+    UPDATE ONLY meshwork.job_states s SET queue = j.queue,
         handler = meshwork.lane(j.handler, CASE WHEN s.inherits IS NULL THEN coalesce(j.queue, 'default') ELSE ' ' END)
         FROM meshwork.jobs j WHERE s.id = ANY (rest) AND s.handler + 0 = 0 AND j.id = ANY (ARRAY[s.id])
             AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s));

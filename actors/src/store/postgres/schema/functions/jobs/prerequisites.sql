@@ -60,7 +60,7 @@ BEGIN
             RETURNING p.job, p.must_succeed AND e.state IS DISTINCT FROM {SUCCEEDED} AS fails
         ),
         ends AS (SELECT job, count(*) AS n, bool_or(fails) AS fails FROM closed GROUP BY job)
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             waits_for = s.waits_for - e.n,
             state = CASE WHEN e.fails THEN {CANCELLED} ELSE {SCHEDULED} END,
             cause = CASE WHEN e.fails THEN {PREREQUISITE_FAILED} ELSE 0 END,

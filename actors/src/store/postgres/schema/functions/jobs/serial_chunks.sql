@@ -7,7 +7,7 @@ BEGIN
         SELECT json_build_object('version', a.version, 'record', CASE WHEN a.version <> it.known THEN a.record END)
         FROM meshwork.states a WHERE a.tenant = it.tenant AND a.key = it.key
     ), CASE WHEN it.max > 0 AND EXISTS (
-        SELECT FROM meshwork.job_states s WHERE s.tenant = it.tenant AND s.serial_key = it.key AND s.state IN ({UNFINISHED})
+        SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = it.tenant AND s.serial_key = it.key AND s.state IN ({UNFINISHED})
             AND s.due_by & {BEHIND} = {BEHIND}
     ) THEN ARRAY(SELECT encode(unnest(f.jobs), 'hex') FROM meshwork.followers(me, it.tenant, it.key, it.max, NULL, NULL) f) ELSE '{}' END);
 END $$;
@@ -24,7 +24,7 @@ BEGIN
     jobs := '{}';
     are_all := true;
     FOR next IN
-        SELECT s.limit_key, s.queue, s.handler, j.* FROM meshwork.job_states s CROSS JOIN LATERAL (
+        SELECT s.limit_key, s.queue, s.handler, j.* FROM ONLY meshwork.job_states s CROSS JOIN LATERAL (
             SELECT meshwork.whole(s, j, me.steady_ms), octet_length(j.arguments) AS bytes, s.handler <> 0 AND s.due_by < {BLOCKED}
                 AND s.due_ms <= CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END
                 AND (timer IS NULL OR ARRAY[meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq] < timer
@@ -70,9 +70,12 @@ DECLARE
     leader record;
     skipped uuid[] := '{}';
 BEGIN
-    SELECT s.state, s.owner, s.started_ms INTO leader FROM meshwork.job_states s
-    WHERE s.id = it.finished[1] AND s.token = it.token AND (s.state + 0 = {SUCCEEDED} OR s.state + 0 = {CLAIMED} AND s.started IS NOT NULL)
-    FOR NO KEY UPDATE;
+    SELECT s.state, s.owner, s.started_ms INTO leader FROM ONLY meshwork.job_states s
+    WHERE s.id = it.finished[1] AND {RUNS_WITH(it.token)} FOR NO KEY UPDATE;
+    IF NOT FOUND THEN
+        -- The call may be a repeat. Only a new statement sees a row that moved while the last one waited for it.
+        SELECT s.state, s.owner, s.started_ms INTO leader FROM meshwork.successes s WHERE s.id = it.finished[1] AND s.token = it.token;
+    END IF;
     IF NOT FOUND AND it.token IS NOT NULL THEN
         saved := '"not_owner"';
         RETURN;
@@ -89,11 +92,11 @@ BEGIN
         saved := '"conflict"';
         RETURN;
     END IF;
-    WITH changed AS (
-        UPDATE meshwork.job_states s SET
-            {SUCCEED(u.result, me.unix_ms)}, attempts = greatest(s.attempts, 1), owner = leader.owner, started_ms = leader.started_ms
-        FROM unnest(it.finished, it.results) u(id, result) WHERE s.id = ANY (ARRAY[u.id]) AND u.id <> ALL (skipped)
-        RETURNING s.id, s.awaited OR s.id = it.finished[1] AS is_followed
-    )
-    SELECT array_agg(id) INTO followed FROM changed WHERE is_followed;
+    WITH succeeded AS (
+        DELETE FROM ONLY meshwork.job_states s USING unnest(it.finished, it.results) u(id, result)
+        WHERE s.id = ANY (ARRAY[u.id]) AND u.id <> ALL (skipped)
+        RETURNING {SUCCESS(u.result, me.unix_ms, leader.started_ms, s.ran_ms, leader.owner, s.attempts + (s.attempts = 0)::integer)}
+    ),
+    stored AS ({STORE_SUCCESSES})
+    SELECT array_agg(id) INTO followed FROM succeeded WHERE awaited OR id = it.finished[1];
 END $$;

@@ -8,10 +8,10 @@ CREATE OR REPLACE FUNCTION meshwork.toggle_behind(jobs uuid[], flag integer, que
 LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET due_by = s.due_by # {BEHIND},
+        UPDATE ONLY meshwork.job_states s SET due_by = s.due_by # {BEHIND},
             state = CASE WHEN s.due_by = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms <= queue_ms AND s.handler = ANY (lanes)
                 THEN {QUEUED} ELSE {SCHEDULED} END
-        WHERE s.ctid = ANY (ARRAY(SELECT f.ctid FROM meshwork.job_states f WHERE f.id = ANY (jobs) FOR NO KEY UPDATE SKIP LOCKED))
+        WHERE s.ctid = ANY (ARRAY(SELECT f.ctid FROM ONLY meshwork.job_states f WHERE f.id = ANY (jobs) FOR NO KEY UPDATE SKIP LOCKED))
             AND s.state + 0 = {SCHEDULED} AND s.due_by & flag = flag
         RETURNING s.id
     )
@@ -32,12 +32,12 @@ DECLARE
 BEGIN
     SELECT array_agg(f.id) FILTER (WHERE f.due_by & {BEHIND} = {BEHIND}),
         array_agg(f.id) FILTER (WHERE f.due_by & ({BEHIND} | {BLOCKED}) = {BLOCKED} AND EXISTS (
-            SELECT FROM meshwork.job_states s WHERE s.tenant = k.tenant AND s.serial_key = k.key
+            SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = k.tenant AND s.serial_key = k.key
                 AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = {BEHIND} AND s.seq < f.seq OFFSET 0
         ))
     INTO oldest, overtaken
     FROM (SELECT DISTINCT * FROM unnest(tenants, keys) u(tenant, key)) k CROSS JOIN LATERAL (
-        SELECT s.id, s.due_by, s.seq FROM meshwork.job_states s
+        SELECT s.id, s.due_by, s.seq FROM ONLY meshwork.job_states s
         WHERE s.tenant = k.tenant AND s.serial_key = k.key AND s.state IN ({UNFINISHED})
         ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
     ) f
@@ -60,7 +60,7 @@ DECLARE
     front integer;
 BEGIN
     SELECT array_agg(h::meshwork.head), array_agg(h.position) FILTER (WHERE NOT EXISTS (
-        SELECT FROM meshwork.job_states s WHERE s.tenant = h.tenant AND s.serial_key = h.key AND s.state IN ({UNFINISHED}) OFFSET 0
+        SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = h.tenant AND s.serial_key = h.key AND s.state IN ({UNFINISHED}) OFFSET 0
     )) INTO heads, fronts FROM (
         SELECT min(u.position) AS position, min(u.ordinality)::integer, u.tenant, u.serial_key AS key
         FROM ROWS FROM (jsonb_to_recordset(related) AS (position integer, tenant text, serial_key text)) WITH ORDINALITY u GROUP BY 3, 4
@@ -81,7 +81,7 @@ BEGIN
     PERFORM meshwork.lock_slots(ARRAY(SELECT h.tenant || ' ' || h.key FROM unnest(it.heads) h), true);
     WITH unsure AS MATERIALIZED (
         SELECT h.position, it.related -> h.nth - 1 AS job FROM unnest(it.heads) h LEFT JOIN LATERAL (
-            SELECT s.due_by FROM meshwork.job_states s WHERE s.tenant = h.tenant AND s.serial_key = h.key
+            SELECT s.due_by FROM ONLY meshwork.job_states s WHERE s.tenant = h.tenant AND s.serial_key = h.key
                 AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = 0 AND s.stamp IS DISTINCT FROM first_stamp + h.position LIMIT 1
         ) other ON true
         WHERE CASE WHEN it.are_in_front[h.position] THEN other.due_by IS NOT NULL
@@ -89,7 +89,7 @@ BEGIN
             ELSE (other.due_by & {BLOCKED} = 0) IS NOT TRUE END
     ),
     moved AS (
-        UPDATE meshwork.job_states s SET {UNDO_CLAIM(SCHEDULED)}, due_by = s.due_by | {BEHIND}
+        UPDATE ONLY meshwork.job_states s SET {UNDO_CLAIM(SCHEDULED)}, due_by = s.due_by | {BEHIND}
         FROM unsure u WHERE it.are_in_front[u.position] AND s.id = ANY (ARRAY[(u.job ->> 'id')::uuid]) AND (u.position IN (SELECT unnest(it.made))) IS TRUE
         RETURNING u.position
     )

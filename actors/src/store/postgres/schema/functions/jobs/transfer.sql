@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION meshwork.release_jobs(me meshwork.caller, claims json
 LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET {REVOKE(QUEUED)}, token = s.token + 1, attempts = s.attempts - u.is_started::integer
+        UPDATE ONLY meshwork.job_states s SET {REVOKE(QUEUED)}, token = s.token + 1, attempts = s.attempts - u.is_started::integer
         FROM ROWS FROM (jsonb_to_recordset(claims) AS (id uuid, token bigint, is_started boolean)) WITH ORDINALITY u
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node
             AND (s.started IS NOT NULL) = u.is_started AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
@@ -22,7 +22,7 @@ CREATE OR REPLACE FUNCTION meshwork.take_jobs(
 BEGIN
     FOR this_round IN 0..(SELECT max(u.round) FROM jsonb_to_recordset(claims) u(round integer)) LOOP
         WITH changed AS (
-            UPDATE meshwork.job_states s SET
+            UPDATE ONLY meshwork.job_states s SET
                 owner = me.node, stamp = first_stamp + u.ordinality,
                 token = CASE WHEN s.stamp = first_stamp + u.ordinality THEN s.token
                     ELSE greatest(s.token + 1, me.token_floor) END

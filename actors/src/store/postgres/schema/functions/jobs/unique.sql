@@ -11,7 +11,7 @@ BEGIN
     IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = job) THEN
         RETURN job;
     END IF;
-    SELECT s.id, meshwork.is_expired(s, clock.unix_ms, clock.steady_ms) INTO holder FROM meshwork.job_states s
+    SELECT s.id, meshwork.is_expired(s, clock.unix_ms, clock.steady_ms) INTO holder FROM ONLY meshwork.job_states s
     WHERE s.unique_of = of_handler AND s.tenant = of_tenant AND s.unique_key = key AND s.state IN ({UNFINISHED});
     IF holder.is_expired THEN
         -- A node reports the expiry, because an application's transaction must neither notify nor create a lane.
@@ -33,7 +33,7 @@ BEGIN
     INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, unique_of, unique_key)
     VALUES (coalesce(job, gen_random_uuid()), 0, 0, 0, {ANY_NODE}, 0, 0, {SCHEDULED}, {HIDDEN}, of_tenant, of_handler, key)
     ON CONFLICT DO NOTHING RETURNING ctid INTO place;
-    DELETE FROM meshwork.job_states WHERE ctid = place;
+    DELETE FROM ONLY meshwork.job_states WHERE ctid = place;
     RETURN FOUND;
 END $$;
 
@@ -45,7 +45,7 @@ RETURNS uuid LANGUAGE plpgsql AS $$
 BEGIN
     -- A serializable transaction skips this shortcut, because its read would conflict with the inserts of others.
     IF current_setting('transaction_isolation') = 'repeatable read' THEN
-        PERFORM FROM meshwork.job_states s WHERE s.id = job UNION ALL SELECT FROM meshwork.job_states s
+        PERFORM FROM meshwork.job_states s WHERE s.id = job UNION ALL SELECT FROM ONLY meshwork.job_states s
         WHERE s.unique_of = of_handler AND s.tenant = of_tenant AND s.unique_key = key AND s.state IN ({UNFINISHED});
         IF NOT FOUND THEN
             RETURN NULL;

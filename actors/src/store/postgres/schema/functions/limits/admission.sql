@@ -108,7 +108,7 @@ BEGIN
     RETURN ARRAY(
         SELECT r.key FROM jsonb_each(gating.rooms) r WHERE CASE WHEN r.value = '0' AND gating.locked ? r.key THEN
             r.key NOT LIKE '0 %' OR r.key = ANY (gating.contested) OR EXISTS (
-                SELECT FROM meshwork.job_states s
+                SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = substr(r.key, 3) AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             )
         END
@@ -153,7 +153,7 @@ BEGIN
                 SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default")
                 FROM meshwork.names_of(scopes, s.limit_key, s.tenant, s.queue, s.handler) v
             ), NULL) AS gates
-        FROM unnest(chosen) WITH ORDINALITY c JOIN meshwork.job_states s ON s.ctid = c.place ORDER BY c.ordinality
+        FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place ORDER BY c.ordinality
     LOOP
         is_admitted := true;
         FOREACH nth IN ARRAY job.gates LOOP
@@ -215,7 +215,7 @@ CREATE OR REPLACE FUNCTION meshwork.scarce_first(scopes integer, chosen meshwork
 RETURNS meshwork.candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT chosen[c.ordinality] FROM unnest(chosen) WITH ORDINALITY c JOIN meshwork.job_states s ON s.ctid = c.place
+        SELECT chosen[c.ordinality] FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place
         ORDER BY NOT EXISTS (
             SELECT FROM meshwork.names_of(scopes, s.limit_key, s.tenant, s.queue, s.handler) v
             WHERE v.scope || ' ' || v.name = ANY (scarce) OFFSET 0
@@ -244,7 +244,7 @@ BEGIN
     INTO gates, labels, demands, has_offered FROM (
         SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered FROM (
             SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS jobs, bool_or(s.due_by = {PARKED}) AS has_offered
-            FROM unnest(chosen) c JOIN meshwork.job_states s ON s.ctid = c.place
+            FROM unnest(chosen) c JOIN ONLY meshwork.job_states s ON s.ctid = c.place
             WHERE s.limit_key IS NOT NULL OR me.limit_scopes & {KEYLESS_LIMITS} > 0 GROUP BY 1, 2, 3, 4
         ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
@@ -323,7 +323,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.held_gates(me meshwork.caller, stamps int8range) RETURNS meshwork.gate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT DISTINCT g FROM meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v,
+        SELECT DISTINCT g FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v,
             meshwork.gate_of(v.scope, v.name) g
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps
     );
@@ -369,7 +369,7 @@ BEGIN
     -- The measurement has counted the new claims, and so do the needs.
     WITH places AS MATERIALIZED (
         SELECT s.id, v.scope || ' ' || v.name COLLATE "default" AS label
-        FROM meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+        FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps AND (s.stamp - first_stamp IN (SELECT unnest(it.made))) IS TRUE
     ),
     closed AS MATERIALIZED (
@@ -380,7 +380,7 @@ BEGIN
         ) c
     ),
     queued AS (
-        UPDATE meshwork.job_states s SET {UNDO_CLAIM(QUEUED)}
+        UPDATE ONLY meshwork.job_states s SET {UNDO_CLAIM(QUEUED)}
         WHERE s.id = ANY (ARRAY(SELECT p.id FROM places p, closed c WHERE c.labels ? p.label)) RETURNING s.stamp - first_stamp AS position
     )
     SELECT coalesce(it.closed || c.labels, it.closed, c.labels), ARRAY(SELECT position FROM queued) INTO it.closed, wrong FROM closed c;

@@ -58,7 +58,7 @@ RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, 
                 SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
                 WHERE b.scope = g.scope AND b.name = g.name AND b.interval_us = g.interval_us
             ), 0) END AS debt_us
-        FROM meshwork.job_states s WHERE g.scope = 0 AND s.limit_key = g.name AND s.state + 0 = {CLAIMED}
+        FROM ONLY meshwork.job_states s WHERE g.scope = 0 AND s.limit_key = g.name AND s.state + 0 = {CLAIMED}
     ) u,
     LATERAL (SELECT greatest(least(
         g.concurrency - u.jobs, g.burst - (u.debt_us + g.interval_us - 1) / g.interval_us - u.unstarted
@@ -74,7 +74,7 @@ BEGIN
             SELECT v.scope, v.name, sum(s.jobs) AS jobs, sum(s.unstarted) AS unstarted FROM (
                 SELECT s.tenant, s.queue, s.handler, count(*) AS jobs,
                     count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
-                FROM meshwork.job_states s WHERE s.state = {CLAIMED} GROUP BY 1, 2, 3
+                FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} GROUP BY 1, 2, 3
             ) s, meshwork.names_of(scopes, NULL, s.tenant, s.queue, s.handler) v
             GROUP BY 1, 2
         ) u
@@ -217,7 +217,7 @@ BEGIN
     INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
     SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
         SELECT v.scope, v.name, sum(s.starts) AS starts FROM (
-            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM meshwork.job_states s
+            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM ONLY meshwork.job_states s
             WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
                 AND NOT {RESUMES}
             GROUP BY 1, 2, 3, 4
@@ -241,7 +241,7 @@ BEGIN
     WITH undone AS MATERIALIZED (
         SELECT v.scope, v.name, count(*) AS starts, greatest(me.steady_ms - min(s.due_ms + u.due_for_ms), 0) AS held_ms
         FROM ROWS FROM (jsonb_to_recordset(released) AS (id uuid, due_for_ms bigint)) WITH ORDINALITY u
-        JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        JOIN ONLY meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
         CROSS JOIN meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
         WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL AND NOT {RESUMES} GROUP BY 1, 2
     ),
@@ -266,7 +266,7 @@ DECLARE
     now_us bigint := 1000 * meshwork.steady_ms(meshwork.unix_ms());
     prefix text := CASE WHEN right(pattern, 1) = '*' THEN left(pattern, -1) END;
 BEGIN
-    UPDATE meshwork.job_states s SET {RELEASE}
+    UPDATE ONLY meshwork.job_states s SET {RELEASE}
     WHERE s.state = {CLAIMED} AND s.started IS NULL AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s)) AND EXISTS (
         SELECT FROM meshwork.names_of(1 << of_scope, s.limit_key, s.tenant, s.queue, s.handler) v, meshwork.gate_of(v.scope, v.name)
         WHERE v.name = pattern OR starts_with(v.name, prefix) OFFSET 0

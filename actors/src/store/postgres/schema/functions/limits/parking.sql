@@ -92,18 +92,18 @@ BEGIN
     WITH firsts AS MATERIALIZED (
         SELECT f.*, least(64 + 4 * gating.moved, 1024) / count(*) OVER () AS look FROM (
             SELECT DISTINCT ON (s.handler, s.tenant) s.handler, s.priority, s.tenant, s.due_ms, s.seq
-            FROM meshwork.job_states s WHERE s.id = ANY (rejected) ORDER BY s.handler, s.tenant, s.due_ms, s.seq
+            FROM ONLY meshwork.job_states s WHERE s.id = ANY (rejected) ORDER BY s.handler, s.tenant, s.due_ms, s.seq
         ) f
     ),
     keys AS MATERIALIZED (
         SELECT s.limit_key AS key, array_agg(s.id) AS ids FROM firsts f CROSS JOIN LATERAL (
-            SELECT s.id, s.limit_key FROM meshwork.job_states s
+            SELECT s.id, s.limit_key FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = f.handler AND s.priority = f.priority AND s.tenant = f.tenant
                 AND (s.due_ms, s.seq) > (f.due_ms, f.seq) ORDER BY s.due_ms, s.seq LIMIT f.look
         ) s WHERE s.limit_key IS NOT NULL GROUP BY 1
     ),
     free AS MATERIALIZED (
-        SELECT s.id FROM meshwork.job_states s WHERE s.state + 0 = {QUEUED} AND s.id = ANY (rejected || ARRAY(
+        SELECT s.id FROM ONLY meshwork.job_states s WHERE s.state + 0 = {QUEUED} AND s.id = ANY (rejected || ARRAY(
             SELECT unnest(k.ids) FROM keys k WHERE coalesce((gating.rooms ->> ('0 ' || k.key))::bigint, (
                 SELECT m.room FROM meshwork.gate_of(0, k.key) g, meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
             )) = 0
@@ -111,7 +111,7 @@ BEGIN
         )) FOR NO KEY UPDATE SKIP LOCKED
     ),
     parked AS (
-        UPDATE meshwork.job_states s SET state = CASE WHEN s.error IS NULL THEN {SCHEDULED} ELSE {FAILED} END, due_by = {PARKED}
+        UPDATE ONLY meshwork.job_states s SET state = CASE WHEN s.error IS NULL THEN {SCHEDULED} ELSE {FAILED} END, due_by = {PARKED}
         WHERE s.id = ANY (ARRAY(SELECT id FROM free)) RETURNING s.limit_key, s.handler
     )
     SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(p.limit_key, p.handler)::meshwork.backlog)
@@ -136,7 +136,7 @@ BEGIN
             SELECT w.key, w.lane FROM meshwork.limit_wakes w
             WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
                 AND (w.full_at IS NULL OR NOT EXISTS (
-                    SELECT FROM meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
+                    SELECT FROM ONLY meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
                 ))
             ORDER BY w.check_ms LIMIT budget
         ) due
@@ -149,7 +149,7 @@ END $$;
 
 -- Lists the parked and offered jobs of a backlog. The planner inlines this.
 CREATE OR REPLACE FUNCTION meshwork.parked_jobs(b meshwork.backlog) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT * FROM meshwork.job_states s
+    SELECT * FROM ONLY meshwork.job_states s
     WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
 $$;
 
@@ -240,12 +240,12 @@ BEGIN
         ),
         free AS MATERIALIZED (
             SELECT s.id, f.is_gated FROM firsts f CROSS JOIN LATERAL (
-                SELECT s.id FROM meshwork.job_states s WHERE s.id = f.id AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
+                SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = f.id AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
                 FOR NO KEY UPDATE SKIP LOCKED
             ) s WHERE f.state <> {QUEUED} OR NOT f.is_gated
         ),
         offered AS (
-            UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = CASE WHEN f.is_gated THEN {PARKED} ELSE {MONOTONIC_CLOCK} END,
+            UPDATE ONLY meshwork.job_states s SET state = {QUEUED}, due_by = CASE WHEN f.is_gated THEN {PARKED} ELSE {MONOTONIC_CLOCK} END,
                 affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
             FROM free f WHERE s.id = ANY (ARRAY[f.id])
         )
@@ -286,7 +286,7 @@ BEGIN
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
-                    SELECT s.state <> {QUEUED} FROM meshwork.job_states s
+                    SELECT s.state <> {QUEUED} FROM ONLY meshwork.job_states s
                     WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
                     ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1
                 ) THEN now_ms
@@ -297,7 +297,7 @@ BEGIN
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
             END AS wake_ms,
             EXISTS (
-                SELECT FROM meshwork.job_states s
+                SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             ) AS has_jobs
         FROM (
@@ -346,7 +346,7 @@ BEGIN
         ), (
             SELECT 0 FROM meshwork.limit_wakes w
             WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms = 0 AND w.full_at IS NOT NULL AND NOT EXISTS (
-                SELECT FROM meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
+                SELECT FROM ONLY meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
             ) LIMIT 1
         ))) FROM unnest(lanes) l(lane)
     )) - me.steady_ms;

@@ -3,7 +3,7 @@
 
 -- Lists the resuming flows of a lane that are due. The planner inlines this.
 CREATE OR REPLACE FUNCTION meshwork.resuming_flows(lane integer) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT * FROM meshwork.job_states s WHERE s.handler::bigint = lane AND {IS_DUE_TO_RESUME}
+    SELECT * FROM ONLY meshwork.job_states s WHERE s.handler::bigint = lane AND {IS_DUE_TO_RESUME}
 $$;
 
 -- Finds the highest priority less than `below` that has resuming flows.
@@ -101,7 +101,7 @@ BEGIN
             refused := ARRAY[flow.limit_key, flow.queue, flow.handler::text];
             CONTINUE;
         END IF;
-        SELECT s.ctid INTO place FROM meshwork.job_states s WHERE s.id = flow.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED;
+        SELECT s.ctid INTO place FROM ONLY meshwork.job_states s WHERE s.id = flow.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED;
         CONTINUE WHEN NOT FOUND;
         taken := meshwork.take_permits(me, gates, used, gating);
         gating := taken.gating;

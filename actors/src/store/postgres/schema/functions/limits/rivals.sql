@@ -11,7 +11,7 @@ CREATE TYPE meshwork.rival AS (gate integer, place bigint[], lane text);
 CREATE OR REPLACE FUNCTION meshwork.queued_lanes() RETURNS TABLE (lane integer) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE lanes(lane) AS (
         SELECT 0
-        UNION ALL SELECT (SELECT s.handler + 0 FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 > l.lane ORDER BY 1 LIMIT 1)
+        UNION ALL SELECT (SELECT s.handler + 0 FROM ONLY meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 > l.lane ORDER BY 1 LIMIT 1)
         FROM lanes l WHERE l.lane IS NOT NULL
     )
     SELECT lane FROM lanes WHERE lane > 0
@@ -23,18 +23,18 @@ RETURNS TABLE (priority smallint, due_ms bigint, seq bigint) LANGUAGE sql STABLE
     WITH RECURSIVE levels(priority, tenant) AS (
         SELECT 32768, '' COLLATE "C" WHERE g.scope > 0
         UNION ALL SELECT s.priority, s.tenant FROM levels l CROSS JOIN LATERAL (
-            SELECT s.priority, s.tenant FROM meshwork.job_states s
+            SELECT s.priority, s.tenant FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = lane AND s.priority < l.priority ORDER BY s.priority DESC, s.tenant LIMIT 1
         ) s
     )
     SELECT s.* FROM levels l CROSS JOIN LATERAL (
-        SELECT s.priority, s.due_ms, s.seq FROM meshwork.job_states s
+        SELECT s.priority, s.due_ms, s.seq FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = lane AND s.priority = l.priority
             AND s.tenant = CASE g.scope WHEN 1 THEN g.name ELSE l.tenant END
         ORDER BY s.due_ms, s.seq LIMIT most
     ) s
     UNION ALL (
-        SELECT s.priority, s.due_ms, s.seq FROM meshwork.job_states s
+        SELECT s.priority, s.due_ms, s.seq FROM ONLY meshwork.job_states s
         WHERE g.scope = 0 AND s.limit_key = g.name AND s.handler + 0 = lane AND s.due_by + 0 = {PARKED}
             AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
         ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most

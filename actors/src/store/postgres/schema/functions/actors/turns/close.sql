@@ -83,17 +83,17 @@ BEGIN
     END LOOP;
 END $$;
 
--- Inserts calls as jobs that have succeeded. If another transaction has taken an id since the check, the primary key fails
--- the request, and its repeat declines that turn.
+-- Inserts calls as jobs that have succeeded. If another transaction has taken an id since the check, the primary key of
+-- `jobs` fails the request, and its repeat declines that turn.
 CREATE OR REPLACE FUNCTION meshwork.insert_calls(
     me meshwork.caller, verdicts text[], turns integer[], ids uuid[], texts text[], numbers bigint[]
 ) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO meshwork.job_states (
-        id, has_key, is_message, stamp, queue, affinity, owner, priority, tenant, serial_key, state, due_by, due_ms, token, attempts,
+    INSERT INTO meshwork.successes (
+        id, seq, has_key, is_message, stamp, queue, affinity, owner, priority, tenant, serial_key, state, due_by, due_ms, token, attempts,
         started_ms, ran_ms, finished_ms, result, handler
     )
-    SELECT u.id, u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, 0, u.queue, me.node, me.node, u.priority, u.tenant, u.serial_key,
+    SELECT u.id, nextval('meshwork.job_states_seq_seq'), u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, 0, u.queue, me.node, me.node, u.priority, u.tenant, u.serial_key,
         {SUCCEEDED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, 1, me.unix_ms - u.ran_ms, u.ran_ms, me.unix_ms, u.result,
         coalesce(
             (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
@@ -129,7 +129,7 @@ BEGIN
         followed := followed || meshwork.delete_timers(me, ARRAY(
             SELECT u.timer FROM json_to_recordset(voids) u(turn integer, timer uuid) WHERE verdicts[u.turn] = 'done'
                 AND EXISTS (SELECT FROM meshwork.timers t WHERE t.tenant = tenants[u.turn] AND t.key = keys[u.turn] AND t.job = u.timer OFFSET 0)
-                AND (SELECT s.serial_key IS NULL FROM meshwork.job_states s WHERE s.id = u.timer)
+                AND (SELECT s.serial_key IS NULL FROM ONLY meshwork.job_states s WHERE s.id = u.timer)
         ));
     END IF;
     sent := CASE WHEN jobs IS NOT NULL THEN meshwork.insert_sent(me, verdicts, job_turns, jobs, arguments) END;
@@ -154,7 +154,7 @@ BEGIN
         PERFORM meshwork.advance_keys(slots.tenants, slots.keys, NULL, NULL);
     END IF;
     IF sent IS NOT NULL THEN
-        UPDATE meshwork.job_states s SET state = {QUEUED}
+        UPDATE ONLY meshwork.job_states s SET state = {QUEUED}
         WHERE s.id = ANY (sent) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {MONOTONIC_CLOCK} AND s.due_ms + 0 <= me.steady_ms;
     END IF;
     -- A commit that notifies waits for the other ones that do.
@@ -184,13 +184,13 @@ BEGIN
     END IF;
     verdicts := ARRAY(
         SELECT CASE
-            WHEN turn = ANY (ARRAY(SELECT call_turns[unnest(array_positions(call_ids, s.id))] FROM meshwork.job_states s WHERE s.id = ANY (call_ids)))
+            WHEN turn = ANY (ARRAY(SELECT call_turns[unnest(array_positions(call_ids, j.id))] FROM meshwork.jobs j WHERE j.id = ANY (call_ids)))
                 THEN 'declined'
             WHEN knowns[turn] <> coalesce((SELECT a.version FROM meshwork.states a WHERE a.tenant = tenants[turn] AND a.key = keys[turn]), 0)
                 THEN 'conflict'
             WHEN unreads[turn] IS NULL THEN 'done'
             WHEN EXISTS (
-                SELECT FROM meshwork.job_states s WHERE s.tenant = tenants[turn] AND s.serial_key = keys[turn] AND s.state IN ({UNFINISHED}) OFFSET 0
+                SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = tenants[turn] AND s.serial_key = keys[turn] AND s.state IN ({UNFINISHED}) OFFSET 0
             ) OR EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = tenants[turn] AND h.serial_key = keys[turn] OFFSET 0) THEN 'conflict'
             WHEN unreads[turn] <> 0 OR EXISTS (SELECT FROM meshwork.timers t WHERE t.tenant = tenants[turn] AND t.key = keys[turn] OFFSET 0)
                 THEN 'timed' ELSE 'done' END

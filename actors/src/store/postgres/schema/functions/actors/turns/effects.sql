@@ -29,7 +29,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     locked integer[] := ARRAY(
         SELECT u.turn FROM json_to_recordset(fires) u(turn integer, timer uuid) WHERE meshwork.try_slot(tenants[u.turn], keys[u.turn])
-            AND EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = u.timer FOR UPDATE)
+            AND EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.id = u.timer FOR UPDATE)
     );
     refused integer;
 BEGIN
@@ -41,10 +41,12 @@ BEGIN
         WHERE verdicts[u.turn] = 'done' AND (
             u.turn <> ALL (locked) OR (t.due_ms <= me.steady_ms) IS NOT TRUE
             OR EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = tenants[u.turn] AND h.serial_key = keys[u.turn] OFFSET 0)
-            OR (
-                -- A front that has just finished may have passed the key on without the slot.
-                SELECT s.state IN ({FINISHED}) OR (SELECT meshwork.precedes_timer(s, j, me, t.due_ms, t.seq) FROM meshwork.jobs j WHERE j.id = s.id)
-                FROM meshwork.job_states s WHERE s.id = (SELECT f FROM meshwork.first_of_key(tenants[u.turn], keys[u.turn]) f) FOR NO KEY UPDATE
+            OR EXISTS (
+                -- A front that has just finished may have passed the key on without the slot. If it has succeeded, its row is gone.
+                SELECT FROM meshwork.first_of_key(tenants[u.turn], keys[u.turn]) f WHERE (
+                    SELECT (s.state IN ({FINISHED}) OR (SELECT meshwork.precedes_timer(s, j, me, t.due_ms, t.seq) FROM meshwork.jobs j WHERE j.id = s.id)) IS TRUE
+                    FROM ONLY meshwork.job_states s WHERE s.id = f FOR NO KEY UPDATE
+                ) IS NOT FALSE
             )
         )
     LOOP
@@ -52,7 +54,7 @@ BEGIN
     END LOOP;
     FOR refused IN
         SELECT u.turn FROM json_to_recordset(fires) u(turn integer, previous uuid) WHERE verdicts[u.turn] = 'done'
-            AND (SELECT s.state = {DEAD} AND s.cause = {INTERRUPTED} FROM meshwork.job_states s WHERE s.id = u.previous)
+            AND (SELECT s.state = {DEAD} AND s.cause = {INTERRUPTED} FROM ONLY meshwork.job_states s WHERE s.id = u.previous)
     LOOP
         verdicts[refused] := 'interrupted';
     END LOOP;
@@ -66,8 +68,8 @@ BEGIN
     FOR it IN
         WITH receivers AS MATERIALIZED (
             SELECT u.turn, min(u.nth) AS nth, coalesce(
-                (SELECT s.id FROM meshwork.job_states s WHERE s.id = u.job AND s.state + 0 IN ({UNFINISHED})),
-                (SELECT s.id FROM meshwork.job_states s
+                (SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = u.job AND s.state + 0 IN ({UNFINISHED})),
+                (SELECT s.id FROM ONLY meshwork.job_states s
                     WHERE s.unique_of = u.handler AND s.tenant = u.tenant AND s.unique_key = u."unique" AND s.state IN ({UNFINISHED}))
             )::text AS job
             FROM json_to_recordset(signals) u(turn integer, nth integer, job uuid, handler text, tenant text, "unique" text)
@@ -87,16 +89,17 @@ CREATE OR REPLACE FUNCTION meshwork.finish_messages(
     me meshwork.caller, verdicts text[], ends json, results text[], OUT leaders uuid[], OUT followed uuid[]
 ) LANGUAGE plpgsql AS $$
 BEGIN
-    WITH changed AS (
-        UPDATE meshwork.job_states s SET
-            {SUCCEED(results[u.ordinality], me.unix_ms)}, suspect = false, attempts = greatest(s.attempts, 1),
-            owner = coalesce(s.owner, me.node), ran_ms = u.ran_ms,
-            started_ms = CASE WHEN u.token IS NULL THEN me.unix_ms - u.ran_ms ELSE s.started_ms END
-        FROM ROWS FROM (json_to_recordset(ends) AS (turn integer, id uuid, token bigint, ran_ms integer)) WITH ORDINALITY u
+    WITH succeeded AS (
+        DELETE FROM ONLY meshwork.job_states s
+        USING ROWS FROM (json_to_recordset(ends) AS (turn integer, id uuid, token bigint, ran_ms integer)) WITH ORDINALITY u
         WHERE s.id = ANY (ARRAY[u.id]) AND verdicts[u.turn] = 'done'
-        RETURNING s.id, s.awaited, u.token
-    )
-    SELECT array_agg(id) FILTER (WHERE token IS NOT NULL), array_agg(id) FILTER (WHERE awaited) INTO leaders, followed FROM changed;
+        RETURNING {SUCCESS(
+            results[u.ordinality], me.unix_ms, CASE WHEN u.token IS NULL THEN me.unix_ms - u.ran_ms ELSE s.started_ms END, u.ran_ms,
+            CASE WHEN s.owner IS NULL THEN me.node ELSE s.owner END, s.attempts + (s.attempts = 0)::integer
+        )}, u.token IS NOT NULL AS is_leader
+    ),
+    stored AS ({STORE_SUCCESSES})
+    SELECT array_agg(id) FILTER (WHERE is_leader), array_agg(id) FILTER (WHERE awaited) INTO leaders, followed FROM succeeded;
 END $$;
 
 -- Inserts the jobs of turns, and returns those that are new and have a serial key. They are all behind.
@@ -127,16 +130,16 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.overtake(me meshwork.caller, messages uuid[], OUT followed uuid[]) LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             {REVOKE(SCHEDULED)}, due_by = s.due_by & ({CLOCK_BIT} | {BLOCKED}) | {BEHIND},
             token = s.token + (s.state = {CLAIMED})::integer, attempts = s.attempts - (s.started IS NOT NULL)::integer
         WHERE s.due_by & {BEHIND} <> {BEHIND} AND s.id = ANY (ARRAY(
-            SELECT f FROM meshwork.job_states m, meshwork.first_of_key(m.tenant, m.serial_key) f WHERE m.id = ANY (messages)
+            SELECT f FROM ONLY meshwork.job_states m, meshwork.first_of_key(m.tenant, m.serial_key) f WHERE m.id = ANY (messages)
         ))
         RETURNING s.id, s.cancelled
     )
     SELECT array_agg(id) INTO followed FROM changed WHERE cancelled;
-    UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = me.steady_ms WHERE s.id = ANY (messages);
+    UPDATE ONLY meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = me.steady_ms WHERE s.id = ANY (messages);
 END $$;
 
 -- Posts and delivers the signals of turns. Returns the turn and the index of each signal without a receiver.

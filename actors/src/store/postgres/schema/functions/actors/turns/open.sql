@@ -44,7 +44,7 @@ $$;
 
 -- Returns the front of a serial key, or else the job that will be its front once the key is settled.
 CREATE OR REPLACE FUNCTION meshwork.first_of_key(of_tenant text, of_key text) RETURNS SETOF uuid LANGUAGE sql STABLE AS $$
-    SELECT s.id FROM meshwork.job_states s WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED})
+    SELECT s.id FROM ONLY meshwork.job_states s WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED})
     ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
 $$;
 
@@ -66,10 +66,10 @@ CREATE OR REPLACE FUNCTION meshwork.judge_first(
             OR meshwork.is_restricted(me, s.limit_key, s.tenant, s.queue, j.handler) THEN 'blocked'
         WHEN s.due_by & {BEHIND} = 0 THEN 'claimable' WHEN has_hold THEN 'blocked' ELSE 'unsettled' END,
         EXISTS (
-            SELECT FROM meshwork.job_states b
+            SELECT FROM ONLY meshwork.job_states b
             WHERE b.tenant = s.tenant AND b.serial_key = s.serial_key AND b.state IN ({UNFINISHED}) AND b.due_by & {BEHIND} = {BEHIND} OFFSET 0
         )
-    FROM meshwork.job_states s, meshwork.jobs j, LATERAL (
+    FROM ONLY meshwork.job_states s, meshwork.jobs j, LATERAL (
         SELECT j.handler = ANY (handlers) AND meshwork.may_claim(s.queue, '{}', queues) AS is_accepted,
             (s.id = held AND s.token = held_token) IS TRUE AS is_known
     ) a WHERE s.id = first AND j.id = first OFFSET 0
@@ -148,7 +148,7 @@ BEGIN
         IF it.next IN ('message', 'timer', 'lone timer') THEN
             next_job := CASE it.next WHEN 'message' THEN turn.first ELSE timers.ids[array_position(timers.seqs, timers.due[2])] END;
             recalls := recalls OR it.next = 'message';
-            SELECT meshwork.whole(s, j, me.steady_ms) INTO it.job FROM meshwork.job_states s, meshwork.jobs j WHERE s.id = next_job AND j.id = next_job;
+            SELECT meshwork.whole(s, j, me.steady_ms) INTO it.job FROM ONLY meshwork.job_states s, meshwork.jobs j WHERE s.id = next_job AND j.id = next_job;
         END IF;
         postponed := postponed || array_remove(timers.claimed, next_job);
         actors := array_append(actors, it);
@@ -165,13 +165,13 @@ BEGIN
     FOR claimed IN
         WITH free AS MATERIALIZED (
             SELECT nth, s.* FROM generate_subscripts(fronts, 1) nth CROSS JOIN LATERAL (
-                SELECT s.id FROM meshwork.job_states s WHERE s.id = fronts[nth] AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
+                SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = fronts[nth] AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
                     AND s.due_by + 0 < {BEHIND} AND meshwork.is_expired(s, me.unix_ms, me.steady_ms) IS NOT TRUE
                     AND (s.state + 0 = {QUEUED} OR meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms) <= me.steady_ms)
                 FOR NO KEY UPDATE SKIP LOCKED
             ) s
         )
-        UPDATE meshwork.job_states s SET
+        UPDATE ONLY meshwork.job_states s SET
             {CLAIM(first_stamp + f.nth)}, {END_SNOOZE},
             due_by = {MONOTONIC_CLOCK}, due_ms = greatest(meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), 0),
             (started, attempts) = (
