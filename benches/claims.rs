@@ -1,163 +1,142 @@
-//! Measures the cost of a claim for a node with many handlers, when the store holds a million jobs
-//! that the node cannot run.
+//! Measures how the time of a claim grows with each dimension of a backlog, on SQLite and PostgreSQL.
 //!
-//! Run with `cargo bench --bench claims [-- --json]`. Each claim takes one due job from an
-//! in-memory SQLite store. Three cases alternate within one run, so compare their ratios: one
-//! handler and an otherwise empty store, twenty handlers, and twenty handlers with 1,000,000 queued
-//! jobs for a handler that the node lacks.
+//! Run with `cargo bench --bench claims [-- --json]`. Each claim takes 64 jobs. The stores for the
+//! usual size and for ten times that size take turns, and each figure is the median of its claims.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use actix::prelude::*;
-use meshwork::JobId;
-use meshwork_actors::runtime::fair::StartFair;
+use actix::System;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::report;
-use meshwork_protocol::id::{Generation, HandlerName, NodeId, Owner, Tenant};
+use meshwork_bench_support::stores::{Kind, TempStore};
+use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register};
+use meshwork_protocol::job::{JobSpec, Terms};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
+use meshwork_protocol::store::{ClaimDue, FinishedAttempt, SetLimit};
+use meshwork_test_support::stores::{
+    ask, finish, handler, insert, register_for, spec, succeeded, unclaimed,
+};
 use serde::Serialize;
 
-/// The number of claims per case and round. Kept small so that all three cases see the same
-/// background noise.
-const CLAIMS: usize = 200;
-const ROUNDS: usize = 90;
-const FOREIGN: usize = 1_000_000;
+const CLAIM: usize = 64;
+const CLAIMS: usize = 100;
+const JOBS: u64 = 10_000;
+
+/// What a backlog has many of.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+enum Dimension {
+    Jobs,
+    /// Jobs of a handler that the node lacks.
+    ForeignJobs,
+    Handlers,
+    Priorities,
+    Tenants,
+    /// Limit keys whose limit is not reached.
+    LimitKeys,
+}
+
+/// Each dimension with its usual size.
+const CASES: [(Dimension, u64); 8] = [
+    (Dimension::Jobs, JOBS),
+    (Dimension::ForeignJobs, JOBS),
+    (Dimension::Handlers, 2),
+    (Dimension::Priorities, 3),
+    (Dimension::Priorities, 300),
+    (Dimension::Tenants, 10),
+    (Dimension::Tenants, 100),
+    (Dimension::LimitKeys, 100),
+];
 
 #[derive(Serialize)]
-struct Report {
-    claim_1_handler_us: f64,
-    claim_20_handlers_us: f64,
-    claim_20_handlers_1m_foreign_us: f64,
-    ratio_20_handlers: f64,
-    ratio_foreign: f64,
+struct Row {
+    store: &'static str,
+    dimension: Dimension,
+    size: u64,
+    claim_us: f64,
+    tenfold_claim_us: f64,
 }
 
-struct Bench {
+struct Backlog {
     store: StoreHandle,
     owner: Owner,
-    _folder: tempfile::TempDir,
+    _place: TempStore,
 }
 
-impl Bench {
-    async fn new(handlers: usize, foreign: usize) -> Self {
-        let memory = Path::new("/dev/shm");
-        let memory = if memory.is_dir() { memory } else { &std::env::temp_dir() };
-        let folder = tempfile::tempdir_in(memory).expect("a folder");
-        let path = folder.path().join("jobs.db");
-        let store = SqliteStore::open(&path, &SqliteOptions::default()).expect("a database");
-        let arbiter = Arbiter::new();
-        let store = SqliteStore::start_fair_in_arbiter(&arbiter.handle(), |_| store).into_addr();
-        let store = StoreHandle::of(&store);
-        let node = NodeId::new("a").expect("a name");
-        let names = (0..handlers).map(|n| name(&format!("h{n}")));
-        let register = Register {
-            node: node.clone(),
-            at_least: Generation(1),
-            gossip: None,
-            over: None,
-            ended: true,
-            process: None,
-            slots: 4,
-            handlers: HandlerSet::new(names).expect("a few handlers"),
-            term: None,
+impl Backlog {
+    async fn new(kind: Kind, dimension: Dimension, size: u64) -> Self {
+        let mut place = kind.fresh();
+        let store = place.handle().await;
+        let count = |of| if of == dimension { size } else { 1 };
+        let name = |n| handler(&format!("h{}", n % count(Dimension::Handlers)));
+        let handlers = HandlerSet::new((0..count(Dimension::Handlers)).map(name)).expect("a few");
+        let owner = register_for(&store, "a", handlers).await;
+        let has_keys = dimension == Dimension::LimitKeys;
+        if has_keys {
+            let (target, limit) = (LimitTarget::key("*"), Some(Limit::new().concurrency(1_000)));
+            ask(&store, SetLimit { target, limit, is_default: false }).await.expect("a limit");
+        }
+        let own = count(Dimension::Jobs).max(JOBS);
+        let job = |n: u64| {
+            let limit = has_keys.then(|| format!("k{}", n % size).into());
+            let spec = JobSpec {
+                handler: if n < own { name(n) } else { handler("foreign") },
+                priority: (n % count(Dimension::Priorities)) as i16,
+                tenant: format!("t{}", n % count(Dimension::Tenants)).parse().expect("a name"),
+                terms: Terms { limit, ..Terms::default() },
+                ..spec(n)
+            };
+            unclaimed(spec, "a")
         };
-        store.call(register).await.expect("it registers");
-        let owner = Owner { node, generation: Generation(1) };
-        let bench = Self { store, owner, _folder: folder };
-        for _ in 0..foreign / 2_000 {
-            bench.insert("foreign", 2_000).await;
+        let all = own + count(Dimension::ForeignJobs);
+        for first in (0..all).step_by(2_000) {
+            insert(&store, &owner, (first..all.min(first + 2_000)).map(job).collect()).await;
         }
-        bench
+        Self { store, owner, _place: place }
     }
 
-    async fn insert(&self, handler: &str, count: usize) {
-        let jobs = (0..count).map(|_| NewJob {
-            spec: Arc::new(spec(handler)),
-            affinity: self.owner.node.clone(),
-            claim: false,
-            start: false,
-        });
-        let insert = Insert { owner: self.owner.clone(), jobs: jobs.collect() };
-        self.store.call(insert).await.expect("it inserts");
-    }
-
-    /// Runs one round, and returns the mean time per claim in microseconds.
-    async fn round(&self) -> f64 {
-        self.insert("h0", CLAIMS).await;
+    /// Claims and finishes some jobs, and returns the time of the claim in microseconds.
+    async fn claim(&self) -> f64 {
+        let (owner, except) = (self.owner.clone(), Arc::default());
         let began = Instant::now();
-        for _ in 0..CLAIMS {
-            let claim =
-                ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: Arc::default() };
-            assert_eq!(self.store.call(claim).await.expect("it claims").len(), 1);
-        }
-        began.elapsed().as_secs_f64() * 1e6 / CLAIMS as f64
+        let claim = ClaimDue { owner, max: CLAIM, start: CLAIM, except };
+        let jobs = ask(&self.store, claim).await.expect("it claims");
+        let took = began.elapsed();
+        assert_eq!(jobs.len(), CLAIM);
+        let ended =
+            jobs.iter().map(|job| FinishedAttempt { claim: job.claim(), ..succeeded(0, 0) });
+        finish(&self.store, ended.collect()).await;
+        took.as_secs_f64() * 1e6
     }
 }
 
-fn name(text: &str) -> HandlerName {
-    HandlerName::new(text).expect("a name")
-}
-
-fn spec(handler: &str) -> JobSpec {
-    JobSpec {
-        id: JobId::new(),
-        handler: name(handler),
-        arguments: "{}".into(),
-        key: None,
-        tenant: Tenant::default_tenant(),
-        priority: 0,
-        due: Due::AtOnce,
-        max_attempts: 1,
-        pinned: false,
-        origin: NodeId::new("a").expect("a name"),
-        enqueued_ms: 0,
-        overrides: Default::default(),
-        terms: Default::default(),
+async fn measure(kind: Kind, dimension: Dimension, size: u64) -> Row {
+    let usual = Backlog::new(kind, dimension, size).await;
+    let tenfold = Backlog::new(kind, dimension, 10 * size).await;
+    let mut claims = Vec::new();
+    for _ in 0..CLAIMS {
+        claims.push([usual.claim().await, tenfold.claim().await]);
     }
+    let [claim_us, tenfold_claim_us] = [0, 1].map(|at| median(claims.iter().map(|us| us[at])));
+    Row { store: kind.store(), dimension, size, claim_us, tenfold_claim_us }
 }
 
 fn main() {
-    let report = System::new().block_on(measure());
-    println!("one claim of one job, over SQLite in memory");
-    println!("  1 handler                            {:>8.1} us", report.claim_1_handler_us);
-    println!("  20 handlers                          {:>8.1} us", report.claim_20_handlers_us);
     println!(
-        "  20 handlers, 1,000,000 foreign jobs  {:>8.1} us, {:.2} of the above, {:.2} of the first",
-        report.claim_20_handlers_1m_foreign_us,
-        report.ratio_foreign,
-        report.ratio_foreign * report.ratio_20_handlers,
+        "{:<12}{:<14}{:>8}{:>12}{:>12}{:>8}",
+        "store", "many", "size", "µs", "at 10 ×", "ratio"
     );
-    report::print_json(&report);
-}
-
-async fn measure() -> Report {
-    let one = Bench::new(1, 0).await;
-    let twenty = Bench::new(20, 0).await;
-    let beside = Bench::new(20, FOREIGN).await;
-    let mut rounds = Vec::new();
-    for round in 0..ROUNDS {
-        // Rotate the cases to avoid order effects.
-        let mut us = [0.0; 3];
-        for kind in (0..3).map(|turn| (round + turn) % 3) {
-            us[kind] = [&one, &twenty, &beside][kind].round().await;
+    let (system, mut rows) = (System::new(), Vec::new());
+    for kind in [Kind::SqliteNormal, Kind::Postgres] {
+        for (dimension, size) in CASES {
+            let row = system.block_on(measure(kind, dimension, size));
+            let Row { store, claim_us: usual, tenfold_claim_us: tenfold, .. } = row;
+            let (dimension, ratio) = (format!("{dimension:?}"), tenfold / usual);
+            println!("{store:<12}{dimension:<14}{size:>8}{usual:>12.0}{tenfold:>12.0}{ratio:>8.2}");
+            rows.push(row);
         }
-        if round % 10 == 0 {
-            eprintln!("round {round}: {us:.1?} us");
-        }
-        rounds.push(us);
     }
-    let of = |kind: usize| median(rounds.iter().map(|us| us[kind]));
-    Report {
-        claim_1_handler_us: of(0),
-        claim_20_handlers_us: of(1),
-        claim_20_handlers_1m_foreign_us: of(2),
-        ratio_20_handlers: median(rounds.iter().map(|us| us[1] / us[0])),
-        ratio_foreign: median(rounds.iter().map(|us| us[2] / us[1])),
-    }
+    report::print_json(&rows);
 }

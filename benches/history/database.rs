@@ -42,7 +42,7 @@ impl<'a> Database<'a> {
             let (columns, id, overriding) = match self.server {
                 Some(_) => (
                     format!(
-                        "SELECT string_agg(attname, ',') FROM pg_attribute WHERE attrelid = 'meshwork.{table}'::regclass AND attnum > 0"
+                        "SELECT string_agg(attname, ',') FROM pg_attribute WHERE attrelid = 'meshwork.{table}'::regclass AND attnum > 0 AND NOT attisdropped"
                     ),
                     "lpad(to_hex(TIME), 32, '0')::uuid",
                     "OVERRIDING SYSTEM VALUE",
@@ -75,21 +75,12 @@ impl<'a> Database<'a> {
         if self.server.is_none() {
             return ["jobs", "job_states"].into_iter().for_each(fill);
         }
-        // Leave no free space in the pages of the copied jobs. Otherwise the shorter rows of new
-        // jobs would fit there, whereas in a real history that space was filled long ago.
-        let fillfactor = self.number(
-            "SELECT option_value FROM pg_class, pg_options_to_table(reloptions)
-            WHERE oid = 'meshwork.job_states'::regclass AND option_name = 'fillfactor'",
-        );
-        let set =
-            |it| self.ask(&format!("ALTER TABLE meshwork.job_states SET (fillfactor = {it})"));
-        set(fillfactor + 2.0);
         std::thread::scope(|threads| {
-            for table in ["jobs", "job_states"] {
+            for (table, numbered_by) in [("jobs", "jobs"), ("successes", "job_states")] {
                 threads.spawn(move || {
                     fill(table);
                     self.ask(&format!(
-                        "SELECT setval(pg_get_serial_sequence('meshwork.{table}', 'seq'), {})",
+                        "SELECT setval(pg_get_serial_sequence('meshwork.{numbered_by}', 'seq'), {})",
                         first + jobs
                     ));
                     // A real history has been vacuumed while it grew.
@@ -97,13 +88,12 @@ impl<'a> Database<'a> {
                 });
             }
         });
-        set(fillfactor);
     }
 
-    /// Returns the size of the tables of jobs, with their indexes.
     pub(crate) fn bytes(&self) -> f64 {
         self.number(match self.server {
-            Some(_) => "pg_total_relation_size('meshwork.jobs') + pg_total_relation_size('meshwork.job_states')",
+            Some(_) => "pg_total_relation_size('meshwork.jobs') + pg_total_relation_size('meshwork.job_states')
+                + pg_total_relation_size('meshwork.successes')",
             None => "SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()",
         })
     }

@@ -41,10 +41,12 @@ const POSTGRES_STEPS: [&str; 4] = [
     "INSERT INTO meshwork.job_states (
         id, due_ms, token, affinity, handler, priority, state, due_by, tenant
      ) SELECT id::uuid, 0, 0, 1, 1, 0, 1, 1, 'default' FROM unnest($1::text[]) id",
-    "UPDATE meshwork.job_states SET state = 2, owner = 1, token = 1, attempts = 1, started = 1
+    "UPDATE ONLY meshwork.job_states SET state = 2, owner = 1, token = 1, attempts = 1, started = 1
      WHERE id = ANY ($1::text[]::uuid[])",
-    "UPDATE meshwork.job_states SET state = 4, result = 'null', finished_ms = 1
-     WHERE id = ANY ($1::text[]::uuid[])",
+    "WITH s AS (DELETE FROM ONLY meshwork.job_states WHERE id = ANY ($1::text[]::uuid[]) RETURNING *)
+     INSERT INTO meshwork.successes (
+        id, seq, due_ms, token, affinity, handler, priority, state, due_by, tenant, result, finished_ms
+     ) SELECT id, seq, due_ms, token, affinity, handler, priority, 4, due_by, tenant, 'null', 1 FROM s",
 ];
 
 /// Returns the jobs per second that one connection inserts, starts and finishes, at 256 per

@@ -145,6 +145,7 @@ impl Database {
                     CREATE TEMP VIEW history AS WITH numbers (i) AS
                         (SELECT generate_series({first}::bigint, {last})) {};
                     {}
+                    SELECT meshwork.move_successes(ARRAY(SELECT id FROM ONLY meshwork.job_states));
                     SELECT setval(pg_get_serial_sequence(name, 'seq'), {last})
                     FROM unnest(ARRAY['meshwork.jobs', 'meshwork.job_states']) name;",
                     lanes("meshwork."),

@@ -17,7 +17,7 @@ use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
 /// The name of each workload in `workloads.rs`, and a description of the figure that it prints.
-const WORKLOADS: [(&str, &str); 27] = [
+const WORKLOADS: [(&str, &str); 30] = [
     ("quiet-tenant", "a quiet tenant's job beside a backlog, SQLite, ms"),
     ("sqlite", "no-op jobs per second, SQLite"),
     ("sqlite-singly", "  enqueued singly by 16 callers"),
@@ -25,6 +25,9 @@ const WORKLOADS: [(&str, &str); 27] = [
     ("postgres", "no-op jobs per second, PostgreSQL"),
     ("singly", "  enqueued singly by 16 callers"),
     ("tenants", "  of 20 tenants"),
+    ("priorities", "  of 3,000 priorities"),
+    ("one-node", "  on one node"),
+    ("large-buffer", "  on one node with `buffer = 5000`"),
     ("serial-key", "  on one serial key"),
     ("serial-keys", "  on 1,000 serial keys"),
     ("unreached-keys", "  under an unreached limit on 1,000 keys"),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use actix_rt::time::sleep;
 use meshwork::Limit;
+use meshwork::MeshBuilder;
 use meshwork::limits::LimitTarget;
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -48,16 +49,23 @@ struct Cluster {
 
 impl Cluster {
     async fn start(store: Store, nodes: usize, slots: usize) -> Self {
+        Self::start_with(store, nodes, |node| node.slots(slots)).await
+    }
+
+    async fn start_with(
+        store: Store,
+        nodes: usize,
+        tune: impl Fn(MeshBuilder) -> MeshBuilder,
+    ) -> Self {
         let mut cluster = Self { nodes: Vec::new(), busy: Busy::default() };
         for n in 0..nodes {
             let node = Mesh::builder(format!("node-{n}"))
                 .store(store.clone())
                 .seeds(cluster.nodes.first().map(|seed| seed.gossip_addr().to_string()))
                 .placement(Placement::default().tenant_arbiters(1))
-                .slots(slots)
                 .data(cluster.busy.clone())
                 .job(nap);
-            cluster.nodes.push(node.start().await.expect("a node starts"));
+            cluster.nodes.push(tune(node).start().await.expect("a node starts"));
         }
         cluster
     }
@@ -212,6 +220,15 @@ async fn run(name: &str, url: &str, folder: &std::path::Path) -> f64 {
         "singly" => postgres(4).await.single_jobs_per_second(4_000).await,
         "sqlite-tenants" => sqlite(64).await.jobs_per_second(50_000, of_tenant).await,
         "tenants" => postgres(4).await.jobs_per_second(40_000, of_tenant).await,
+        "priorities" => {
+            postgres(4).await.jobs_per_second(20_000, |n| job(0).priority((n % 3_000) as i16)).await
+        }
+        "one-node" => postgres(1).await.jobs_per_second(40_000, |_| job(0)).await,
+        "large-buffer" => {
+            let store = Store::postgres(url).expect("a URL");
+            let cluster = Cluster::start_with(store, 1, |node| node.slots(8).buffer(5_000)).await;
+            cluster.jobs_per_second(40_000, |_| job(0)).await
+        }
         "serial-key" => postgres(1).await.jobs_per_second(500, |_| job(0).serial("one")).await,
         "serial-keys" => postgres(4).await.jobs_per_second(40_000, |n| job(0).serial(key(n))).await,
         "unreached-keys" => {

@@ -62,9 +62,8 @@ pub const INSERTS_TOTAL_MAX: usize = INSERTS_MAX + 64 * INSERTS_SHARE_MIN;
 /// per second.
 pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 
-/// The minimum interval between two announcements of jobs that were enqueued by SQL. Jobs that are
-/// committed in between are not announced, because PostgreSQL serialises the commits of all
-/// transactions that send a notification.
+/// How long jobs go unannounced once SQL has enqueued several in quick succession, because PostgreSQL
+/// serialises the commits of all transactions that send a notification.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 
 /// The default of `affinity_wait`. It is long enough to route a job, nudge the owner of the routing

@@ -13,8 +13,7 @@ pub enum Notice {
     Nudge(Nudge),
     /// The store has jobs for another node, which has to be nudged by datagram.
     For(NodeId, Nudge),
-    /// A job was enqueued by SQL, and more may follow unannounced for
-    /// [`ANNOUNCE_EVERY`](super::bounds::ANNOUNCE_EVERY).
+    /// A process without a lease has enqueued a job, for example by SQL.
     Announced {
         /// The job's affinity, if it has one.
         node: Option<NodeId>,
@@ -23,6 +22,8 @@ pub enum Notice {
         /// A number from which the nodes agree on which of them responds. It is the same for all
         /// listeners, and varies between announcements.
         ticket: u64,
+        /// Whether more jobs may follow unannounced for [`ANNOUNCE_EVERY`](super::bounds::ANNOUNCE_EVERY).
+        opens_window: bool,
     },
     /// Whether the store's announcements reach this node. Announcements do not arrive behind a
     /// connection pooler, or while the connection is down.

@@ -17,9 +17,9 @@
 //! jobs that the node does not take itself. That is the case if the node's claim came back full,
 //! failed or excluded some jobs, or if the node has no room for due jobs.
 //!
-//! Each announcement ([`Notice::Announced`]) picks one member of the group, which then polls quickly
-//! during a *window* to find the unannounced jobs that may follow. If announcements do not reach
-//! the poller, it polls more often, and opens a window whenever it finds jobs.
+//! Each announcement ([`Notice::Announced`]) picks one member of the group, which claims. If
+//! unannounced jobs may follow, it goes on to poll quickly during a *window*. If announcements do not
+//! reach the poller, it polls more often, and opens a window whenever it finds jobs.
 //!
 //! No wake-up is lost. A nudge that arrives during a claim stays pending after that claim. If a
 //! nudge finds no room, the store stays marked as not empty.
@@ -221,7 +221,15 @@ impl ClaimPoller {
                 self.invalidate_check();
                 self.reported(now, nudge);
             }
-            Notice::Announced { node, nudge, ticket } => {
+            Notice::Announced { node, nudge, ticket, opens_window: false } => {
+                if roles.is_picked(node.as_ref(), ticket) {
+                    self.reported(now, nudge);
+                    // A claim also gives the job its lane, and applies its serial key and prerequisites.
+                    self.changed(None);
+                    self.invalidate_check();
+                }
+            }
+            Notice::Announced { node, nudge, ticket, opens_window: true } => {
                 let is_picked = roles.is_picked(node.as_ref(), ticket);
                 self.window = is_picked.then(|| now + FAST_POLL_WINDOW);
                 if is_picked && nudge.due_in.is_zero() {

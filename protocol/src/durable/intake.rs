@@ -148,6 +148,7 @@ impl Intake {
         self.skipped = (except != ClaimFilter::default()).then(|| except.clone());
         except.handlers.extend(self.others.iter().cloned());
         except.options = self.weights.clone();
+        except.is_for_messages = true;
         let skips_lanes = !except.handlers.is_empty();
         self.claim_loop.constrain(now, (&mesh.router, &mesh.roles), &mut except, max, skips_lanes);
         let has_exclusions = self.skipped.is_some();

@@ -51,8 +51,10 @@ pub struct ClaimFilter {
     pub queues: QueueSet,
     /// The pairs of tenant and handler to skip.
     pub kinds: BlockedKinds,
-    /// The lowest priority to select. Only a store sets this, between the parts of one claim.
-    pub lowest: Option<i32>,
+    /// Whether the claim is for actors' messages, whose tenants take turns apart from those of jobs.
+    pub is_for_messages: bool,
+    /// Only a store sets this.
+    pub progress: ClaimProgress,
     /// Whether crash suspects are skipped.
     pub suspects: bool,
     /// The conditions for taking jobs whose routing keys belong to other nodes. With `None`, such
@@ -72,6 +74,17 @@ pub struct ClaimFilter {
     pub chunked: BTreeSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<TenantOptionsMap>,
+}
+
+/// How far a claim has come. Under mesh-wide limits, a claim selects jobs several times.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClaimProgress {
+    /// The lowest priority to select.
+    pub lowest: Option<i32>,
+    /// Whether the first job of a selection has been admitted, which may be that of the lowest priority.
+    pub has_first: bool,
+    /// The priority, lane and tenant of the job that was admitted last.
+    pub last: Option<(i16, HandlerQueue, Tenant)>,
 }
 
 impl ClaimFilter {

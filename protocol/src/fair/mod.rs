@@ -10,7 +10,7 @@ mod round_robin;
 mod shares;
 
 pub use self::contention::Contention;
-pub use self::gates::{BlockedKinds, ClaimFilter, NodeGate, NodeGates, Reserve};
+pub use self::gates::{BlockedKinds, ClaimFilter, ClaimProgress, NodeGate, NodeGates, Reserve};
 pub use self::ledger::{Ledger, Usage};
 pub use self::options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};
 pub use self::overload::Overload;

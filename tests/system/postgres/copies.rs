@@ -156,6 +156,14 @@ async fn migrate_refuses_to_repair_a_database_that_is_still_being_restored() {
 }
 
 #[test_macros::actix]
+async fn enqueue_fails_in_a_copy_whose_sequences_lag() {
+    let copy = without_sequences(&used().await);
+    let enqueue = "DO $$ BEGIN PERFORM meshwork.enqueue('other', '0'); RAISE 'no error';
+        EXCEPTION WHEN unique_violation THEN NULL; END $$; SELECT count(*) FROM meshwork.job";
+    assert_eq!(SERVER.ask(&copy, enqueue), "1");
+}
+
+#[test_macros::actix]
 async fn repair_does_not_lower_a_sequence_that_an_operator_has_raised() {
     let copy = without_sequences(&used().await);
     SERVER.ask(&copy, "ALTER SEQUENCE meshwork.jobs_seq_seq RESTART WITH 5000");

@@ -55,6 +55,7 @@ const OTHERS: &str = "
         SELECT md5(n::text)::uuid, n, 1, 1, h.seq, 0, CASE n % 2 WHEN 0 THEN 1 ELSE 4 END, 1, 'default',
             1, 9000000000000, 'other', n, n, CASE n % 2 WHEN 1 THEN n END
         FROM generate_series(1, 20000) n, meshwork.handlers h WHERE h.name = 'other';
+    SELECT meshwork.move_successes(ARRAY(SELECT id FROM meshwork.job_states));
     INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted, has_ended)
         SELECT md5(n::text)::uuid, 0, md5((n + 1)::text)::uuid, true, true, true FROM generate_series(1, 20000) n;
     SET LOCAL session_replication_role = replica;
@@ -76,7 +77,7 @@ async fn requests_read_only_their_own_rows_even_with_stale_plans() {
             SELECT (sum(seq_tup_read) + sum((
                 SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
             )))::bigint FROM pg_stat_user_tables t
-            WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled', 'steps')";
+            WHERE relname IN ('jobs', 'job_states', 'successes', 'prerequisites', 'attempt_errors', 'unsettled', 'steps')";
         let read = read_statistic(&t, read).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
@@ -107,7 +108,7 @@ async fn claims_do_not_scan_the_backlog_under_misleading_index_statistics() {
         for _ in 0..8 {
             assert_eq!(claim_due(&t.store, &a, 1).await.len(), 1);
         }
-        let read = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE relname = 'job_states'";
+        let read = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE relname IN ('job_states', 'successes')";
         let read = read_statistic(&t, read).await;
         assert!(read < 1_000, "{cheaper}: read {read} entries, beside 10,000 queued jobs");
     }
@@ -247,8 +248,8 @@ async fn each_actor_call_writes_three_rows() {
 async fn pruning_does_not_repeatedly_scan_retained_actor_messages() {
     let t = Subject::postgres().await;
     let finished = "
-        INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
-        SELECT md5(n::text)::uuid, 0, 0, 1, 1, 1, 0, 4, 1, 'default', n > 5000, c.unix_ms - n
+        INSERT INTO meshwork.successes (id, seq, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
+        SELECT md5(n::text)::uuid, n, 0, 0, 1, 1, 1, 0, 4, 1, 'default', n > 5000, c.unix_ms - n
         FROM generate_series(1, 25000) n, meshwork.clock() c";
     SERVER.ask(&t.database(), finished);
     let step = || Prune { state: JobState::Succeeded, age: Duration::ZERO, max: PRUNE_MAX };
@@ -577,7 +578,8 @@ async fn sql_enqueues_batch_their_notifications_and_respect_node_affinity() {
     }
     // Older versions of psql print only the last result.
     let windows = if let [first, last] = times[..] { (last - first) / 100 + 1 } else { 100 };
-    assert!((1..=windows).contains(&announced), "{announced} in {windows} windows");
+    // At most four announcements fit into the time of a window, or five if they begin a burst.
+    assert!((1..=4 * windows + 1).contains(&announced), "{announced} in {windows} windows");
 
     // Make the jobs look newly enqueued, so that a claim just after an announcement leaves them to
     // their affinity node.
@@ -594,6 +596,23 @@ async fn sql_enqueues_batch_their_notifications_and_respect_node_affinity() {
         SERVER.ask(&database, "NOTIFY meshwork, 'b 4 0 1'");
     }
     panic!("every claim took a job of the other node");
+}
+
+#[test_macros::actix]
+async fn sql_enqueues_open_a_window_only_in_quick_succession() {
+    let database = database(&SERVER);
+    let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
+    register(&store, ["a"]).await;
+    while notices.next().await != Some(Notice::Listening(true)) {}
+    let alone = "BEGIN; SELECT meshwork.enqueue('digest', '1'); COMMIT; SELECT pg_sleep(0.03);";
+    let burst =
+        "BEGIN; SELECT meshwork.enqueue('digest', '1') FROM generate_series(1, 500); COMMIT;";
+    SERVER.ask(&database, &format!("{} {burst} NOTIFY meshwork, 'a 0 0'", alone.repeat(5)));
+    let mut windows = Vec::new();
+    while let Some(Notice::Announced { opens_window, .. }) = notices.next().await {
+        windows.push(opens_window);
+    }
+    assert!(windows.starts_with(&[false; 6]) && windows.contains(&true), "{windows:?}");
 }
 
 #[test_macros::actix]

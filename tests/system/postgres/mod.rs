@@ -17,6 +17,7 @@ mod flows;
 mod full_server;
 mod generated;
 mod guest;
+mod history;
 mod idle;
 mod json;
 mod late_start;

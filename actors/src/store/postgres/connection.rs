@@ -206,6 +206,11 @@ impl PgConnection {
         Ok(row.ok_or_else(|| self.database.failed("the table `store` is empty"))?)
     }
 
+    /// Runs a statement that cannot be part of a transaction.
+    pub(super) async fn execute(&self, sql: &str) -> Result<(), PgError> {
+        Ok(self.raw.client.batch_execute(&in_schema(sql, self.database.options().schema())).await?)
+    }
+
     /// Runs a query in one round trip. The server cancels it after `limit`.
     pub(super) async fn read(
         &self,

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::jobs::claims::ClaimPlanner;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::watch;
 
@@ -13,6 +14,7 @@ use super::notices::NoticeListener;
 use super::options::PostgresOptions;
 use super::schema::MIGRATIONS;
 use super::stamps::CommitHistory;
+use super::vacuum::NextVacuum;
 
 /// A database whose schema has been checked. Clones share their state.
 #[derive(Clone)]
@@ -33,6 +35,8 @@ pub(super) struct DatabaseState {
     pub(super) history: CommitHistory,
     /// Increases when the primary may have moved. Connections from an earlier era are replaced.
     pub(super) era: u64,
+    pub(super) planner: ClaimPlanner,
+    pub(super) vacuum: NextVacuum,
     /// Opaque JSON that the server returns with each claim, and that is passed back with the next
     /// claim.
     pub(super) claim_memo: Option<String>,
@@ -66,6 +70,8 @@ impl PgDatabase {
             is_limited: false,
             history: CommitHistory::default(),
             era: 0,
+            planner: ClaimPlanner::default(),
+            vacuum: NextVacuum::default(),
             claim_memo: None,
             stamps_in_doubt: Vec::new(),
             listener: None,

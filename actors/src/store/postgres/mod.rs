@@ -46,6 +46,7 @@ mod session;
 mod solo;
 mod stamps;
 mod task;
+mod vacuum;
 mod worker;
 
 use std::fmt;

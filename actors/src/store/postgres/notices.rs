@@ -59,7 +59,7 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
 /// Parses a notification, which has one of these forms:
 ///
 /// - `AFFINITY PRIORITY MILLISECONDS`, followed by the `ticket` of `Notice::Announced` if it is an
-///   announcement
+///   announcement, and by `window` if that opens one
 ///
 /// - `OWNER ready JOB TAG MASKED_DIGEST`
 ///
@@ -90,7 +90,8 @@ fn notice(payload: &str, me: &NodeId, store_id: i64) -> Option<Notice> {
         return (affinity == me.as_str() || affinity == NOBODY).then_some(Notice::Nudge(nudge));
     };
     let node = NodeId::new(affinity).ok().filter(|_| affinity != NOBODY);
-    Some(Notice::Announced { node, nudge, ticket: ticket.parse().ok()? })
+    let opens_window = words.next() == Some("window");
+    Some(Notice::Announced { node, nudge, ticket: ticket.parse().ok()?, opens_window })
 }
 
 #[cfg(test)]
@@ -103,8 +104,11 @@ mod tests {
         let nudge = Nudge { priority: 7, due_in: Duration::from_millis(250) };
         assert_eq!(notice("a 7 250", &me, 0), Some(Notice::Nudge(nudge)));
         assert_eq!(notice("sql -3 0", &me, 0), Some(Notice::Nudge(Nudge::now(-3))));
-        for (payload, node) in [("b 7 250 9", Some(other)), ("sql 7 250 9", None)] {
-            assert_eq!(notice(payload, &me, 0), Some(Notice::Announced { node, nudge, ticket: 9 }));
+        for (payload, node, opens_window) in
+            [("b 7 250 9", Some(other), false), ("sql 7 250 9 window", None, true)]
+        {
+            let announced = Notice::Announced { node, nudge, ticket: 9, opens_window };
+            assert_eq!(notice(payload, &me, 0), Some(announced));
         }
         let handler = HandlerName::new("add").unwrap();
         assert_eq!(notice("a message for handler add", &me, 0), Some(Notice::Message { handler }));

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
-use meshwork_protocol::store::jobs::claims::ClaimRotation;
+use meshwork_protocol::store::jobs::claims::ClaimPlanner;
 use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::{CrashRule, HandlerQueue, StoreError, StoreTime};
 use meshwork_protocol::wire::nudge::Nudge;
@@ -74,7 +74,7 @@ pub(super) struct Database {
     crash_rule: CrashRule,
     seqs: RefCell<SeqCache>,
     queues: RefCell<QueueCache>,
-    rotation: RefCell<ClaimRotation>,
+    planner: RefCell<ClaimPlanner>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
     /// The size to which SQLite truncates the write-ahead log when it restarts the log.
@@ -114,8 +114,8 @@ pub(super) struct Tx<'a> {
     /// The actual time. It equals `now`, unless `now` [was turned back](Self::earlier_by).
     pub(super) present: StoreTime,
     pub(super) crash_rule: CrashRule,
-    /// The rotation that decides which tenant a claim serves next.
-    pub(super) rotation: &'a RefCell<ClaimRotation>,
+    /// Decides which tenant a claim serves next.
+    pub(super) planner: &'a RefCell<ClaimPlanner>,
     seqs: &'a RefCell<SeqCache>,
     pub(super) queues: &'a RefCell<QueueCache>,
     last_start: &'a Cell<i64>,
@@ -142,7 +142,7 @@ impl Database {
             crash_rule: options.crash_rule,
             seqs: RefCell::default(),
             queues: RefCell::default(),
-            rotation: RefCell::default(),
+            planner: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
             log_bytes_max,
@@ -370,7 +370,7 @@ impl Database {
                 now,
                 present: now,
                 crash_rule: self.crash_rule,
-                rotation: &self.rotation,
+                planner: &self.planner,
                 seqs: &self.seqs,
                 queues: &self.queues,
                 last_start: &self.last_start,

@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn flood_of_notices_causes_one_query_every_five_seconds_and_one_after_its_end() {
         let nudge = crate::wire::nudge::Nudge::WAKE;
-        let announced = Notice::Announced { node: None, nudge, ticket: 0 };
+        let announced = Notice::Announced { node: None, nudge, ticket: 0, opens_window: true };
         for (is_poller, notice, expected) in [
             (false, Notice::Nudge(nudge), &[1_000, 6_000, 11_000][..]),
             (true, announced.clone(), &[1_000, 6_000, 11_000]),

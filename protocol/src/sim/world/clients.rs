@@ -65,8 +65,10 @@ impl World {
 
     /// Announces imported jobs to every host, as a store does.
     pub fn announce(&mut self, ticket: u64) {
+        let opens_window = ticket.is_multiple_of(2);
         for host in 0..self.hosts.len() {
-            let notice = Notice::Announced { node: None, nudge: Nudge::now(0), ticket };
+            let notice =
+                Notice::Announced { node: None, nudge: Nudge::now(0), ticket, opens_window };
             self.notify(host, notice);
         }
     }

@@ -1,8 +1,8 @@
 //! Lets tenants take turns at a limit key.
 //!
-//! A *turn* is the permits that are free at one claim. Tenants take their turns in name order. A round
-//! ends at the last name that had parked jobs when it began, so that a stream of new tenants cannot
-//! prolong it.
+//! A *turn* is the permits that are free at one claim. Tenants follow each other in name order, each
+//! with as many turns as its weight. A round ends at the last name that had parked jobs when it began,
+//! so that a stream of new tenants cannot prolong it.
 
 use std::sync::Arc;
 
@@ -14,33 +14,47 @@ use crate::store::jobs::queues::HandlerQueue;
 /// The maximum number of unfinished rounds. Beyond it, all rounds restart.
 const KEY_ROUNDS_MAX: usize = 4_096;
 
-/// The unfinished rounds, by lane and limit key. A key with one tenant has none.
+/// The unfinished rounds, by lane, limit key and priority. A key with one tenant has none.
 #[derive(Clone, Debug, Default)]
-pub struct KeyRounds(IndexMap<(HandlerQueue, Arc<str>), KeyRound>);
+pub struct KeyRounds(IndexMap<(HandlerQueue, Arc<str>, i16), KeyRound>);
 
 /// An unfinished round at a limit key.
 #[derive(Clone, Debug)]
 pub struct KeyRound {
-    /// The tenant that had the last turn.
-    pub served: Tenant,
+    /// The last tenant that has had all its turns.
+    pub served: Option<Tenant>,
+    /// The number of turns that the next tenant has had.
+    pub turns: usize,
     /// The last tenant of the round.
     pub last: Tenant,
 }
 
+impl KeyRound {
+    /// Returns what remains of the round after a turn of `tenant`.
+    pub(super) fn after_turn(self, tenant: &Tenant, weight: usize) -> Option<Self> {
+        let has_followers = *tenant < self.last;
+        if self.turns + 1 < weight && (has_followers || self.served.is_some()) {
+            return Some(Self { turns: self.turns + 1, ..self });
+        }
+        has_followers.then(|| Self { served: Some(tenant.clone()), turns: 0, ..self })
+    }
+}
+
 impl KeyRounds {
-    /// Replaces the round of a key in a lane, and returns the old one.
+    /// Replaces the round of a key in a lane and priority, and returns the old one.
     pub fn replace(
         &mut self,
         lane: &HandlerQueue,
         key: &Arc<str>,
+        priority: i16,
         round: Option<KeyRound>,
     ) -> Option<KeyRound> {
         if self.0.len() >= KEY_ROUNDS_MAX {
             self.0.clear();
         }
         match round {
-            Some(round) => self.0.insert((lane.clone(), key.clone()), round),
-            None => self.0.swap_remove(&(lane.clone(), key.clone())),
+            Some(round) => self.0.insert((lane.clone(), key.clone(), priority), round),
+            None => self.0.swap_remove(&(lane.clone(), key.clone(), priority)),
         }
     }
 }

@@ -26,7 +26,7 @@ use self::tables::sets::{remove_from, remove_from_hashed, remove_from_sorted};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
 use super::inspect::census::Counts;
-use super::jobs::claims::{ClaimRotation, DueJob, DueSet};
+use super::jobs::claims::{ClaimPlanner, DueJob, DueSet};
 use super::jobs::queues::HandlerQueue;
 use super::nodes::leases::LeaseRow;
 use super::nodes::recovery::{Charges, CrashRule, LeaseEnd, Strikes};
@@ -100,8 +100,8 @@ pub struct JobTable {
     suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a routing key.
     keyed: IndexMap<u64, NodeId>,
-    /// The rotation that decides which tenant a claim serves next.
-    rotation: ClaimRotation,
+    /// Decides which tenant a claim serves next.
+    planner: ClaimPlanner,
     /// The scheduled and failed jobs, by lane and due time.
     later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
     /// The claimed and running jobs, by owner.

@@ -88,7 +88,8 @@ impl<'a> CompletionColumns<'a> {
         };
         // Only the first result of a claim counts. No job runs with the token 0.
         let is_first = self.listed.insert(*claim);
-        self.claims.push(&Claim { token: FencingToken(claim.token.0 * u64::from(is_first)), ..*claim });
+        self.claims
+            .push(&Claim { token: FencingToken(claim.token.0 * u64::from(is_first)), ..*claim });
         self.states.push(state.number().into());
         self.delays_ms.push(i64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX));
         self.aheads_ms.push(run.map(|it| it.ahead_ms.into()));
@@ -189,6 +190,7 @@ impl<'a> ExchangeCall<'a> {
             let is_in_window = state.listener.as_ref().is_some_and(NoticeListener::is_in_window);
             claim.patience_ms = claim.patience_ms.filter(|_| is_in_window);
             claim.has_tidied = has_tidied;
+            claim.follow(&state.planner);
             claim.searches_below_floors |= std::mem::take(&mut state.has_advanced);
         }
         drop(state);

@@ -5,11 +5,13 @@ use std::ops::Not;
 use std::time::Duration;
 
 use indexmap::IndexMap;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::store::bounds::CLAIM_MAX;
+use meshwork_protocol::store::jobs::claims::{ClaimPlanner, Round};
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use serde::Serialize;
 use uuid::Uuid;
@@ -347,8 +349,16 @@ pub(super) struct RareParameters<'a> {
 /// The request for a claim.
 #[derive(Serialize)]
 pub(super) struct ClaimRow<'a> {
+    #[serde(skip)]
+    filter: &'a ClaimFilter,
     pub(super) max: usize,
     start: usize,
+    /// The fields of the [`ClaimPlan`], with the rounds by priority.
+    nth: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    takes_lowest: bool,
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    rounds: IndexMap<i16, Rounds>,
     /// The weight of the tenants that are not in `weights`.
     weight: u32,
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
@@ -393,7 +403,41 @@ pub(super) struct ClaimRow<'a> {
     pub(super) searches_below_floors: bool,
 }
 
+/// A [`Round`]: the name at which the search begins, when the round began, and the jobs that are left of
+/// the turn of a tenant with that name.
+type RoundRow = (String, u64, usize);
+
+/// The rounds of one priority.
+#[derive(Default, Serialize)]
+struct Rounds {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of_all: Option<RoundRow>,
+    /// By the gate's label, each with its place in the order of the gates.
+    #[serde(skip_serializing_if = "IndexMap::is_empty")]
+    of_gates: IndexMap<String, (usize, RoundRow)>,
+    #[serde(skip_serializing_if = "Not::not")]
+    gates_last: bool,
+}
+
 impl<'a> ClaimRow<'a> {
+    pub(super) fn follow(&mut self, planner: &ClaimPlanner) {
+        let plan = planner.plan(self.filter);
+        (self.nth, self.takes_lowest) = (plan.nth, plan.takes_lowest);
+        let encode = |Round { last, left, began_ms }: &Round| {
+            // The counterpart of `name_after`.
+            let from = if *left > 0 { last.to_string() } else { format!("{last}\u{1}") };
+            (from, *began_ms, *left)
+        };
+        for (priority, round) in &plan.rounds {
+            self.rounds.entry(*priority).or_default().of_all = Some(encode(round));
+        }
+        for (nth, ((priority, (scope, name)), round)) in plan.gate_rounds.iter().enumerate() {
+            let rounds = self.rounds.entry(*priority).or_default();
+            rounds.of_gates.insert(format!("{} {name}", *scope as u8), (nth, encode(round)));
+            rounds.gates_last = plan.gates_last == Some(*priority);
+        }
+    }
+
     pub(super) fn new(ClaimDue { max, start, except, .. }: &'a ClaimDue) -> Self {
         // A tenant's share of one rotation cannot exceed the largest claim.
         let capped = |weight: u32| weight.clamp(1, CLAIM_MAX as u32);
@@ -405,6 +449,10 @@ impl<'a> ClaimRow<'a> {
         Self {
             max: (*max).min(CLAIM_MAX),
             start: (*start).min(CLAIM_MAX),
+            filter: except,
+            nth: 0,
+            takes_lowest: false,
+            rounds: IndexMap::new(),
             weight,
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),

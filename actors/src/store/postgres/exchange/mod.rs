@@ -28,6 +28,7 @@ use super::connection::PgConnection;
 use super::maintenance::{set_aside, tidy};
 use super::request_queue::{PendingRequest, QueuedRequest};
 use super::session::{AccessMode, PgSession, RetryState};
+use super::vacuum;
 
 /// The extra timeout per job of a large insert. It is about ten times as long as inserting a job
 /// usually takes.
@@ -50,6 +51,9 @@ pub(super) async fn exchange(
         match reply {
             Ok(mut reply) => {
                 set_aside(session, std::mem::take(&mut reply.unreadable)).await;
+                if let Some(has_floors) = reply.has_floors {
+                    vacuum::after_claim(&session.database, has_floors);
+                }
                 let again = reply.answer(batch, &mut session.database.state());
                 if let Some(claim) = again {
                     tidy(session).await;

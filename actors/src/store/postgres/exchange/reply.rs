@@ -4,10 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meshwork_protocol::dispatch::notice::Notice;
-use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
+use meshwork_protocol::id::{FencingToken, JobId, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
+use meshwork_protocol::store::jobs::claims::GateReport;
+use meshwork_protocol::store::limits::gates::Gate;
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
@@ -37,6 +39,8 @@ pub(super) struct ExchangeReply {
     ended: ChangedPositions,
     claimed: Vec<ClaimedJob>,
     permits: GateLabels,
+    /// The held flows among the claimed jobs.
+    held: HashSet<JobId>,
     /// The claimed jobs whose rows cannot be decoded, with the reasons.
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
@@ -48,6 +52,10 @@ pub(super) struct ExchangeReply {
     is_untidy: bool,
     is_limited: Option<bool>,
     memory: Option<String>,
+    /// The time on the store's monotonic clock.
+    now_ms: u64,
+    /// Whether the claim has found so many dead index entries that it keeps floors.
+    pub(super) has_floors: Option<bool>,
 }
 
 /// The positions of the claims that the exchange changed, with a cursor that consumes them in
@@ -152,6 +160,7 @@ impl ExchangeReply {
             ended: ChangedPositions::new(row, "ended")?,
             claimed,
             permits,
+            held: list(row, "held")?.into_iter().map(job_id).collect(),
             unreadable,
             others,
             left: distinct(left),
@@ -160,6 +169,8 @@ impl ExchangeReply {
             is_limited: Some(row.try_get::<_, Option<bool>>("is_limited")?.unwrap_or_default()),
             is_untidy: row.try_get::<_, Option<bool>>("is_untidy")?.unwrap_or_default(),
             memory: row.try_get("next_memory")?,
+            now_ms: unsigned(row.try_get("steady_ms")?)?,
+            has_floors: row.try_get("has_floors")?,
         })
     }
 
@@ -203,6 +214,11 @@ impl ExchangeReply {
                 ExchangeRequest::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
+                    let scarce = self.permits.scarce.iter().filter_map(|it| gate(it)).collect();
+                    let gates = GateReport { scarce, held: std::mem::take(&mut self.held) };
+                    if self.is_live {
+                        state.planner.end_claim(&asked.request.0, &jobs, &gates, self.now_ms);
+                    }
                     // Remember one job, to detect later whether this commit was lost. A timer is
                     // unsuitable, because its actor deletes it.
                     let first = jobs.iter().find(|it| !it.spec.is_timer());
@@ -333,6 +349,11 @@ impl GateLabels {
             jobs.order_by_key(|job| (Reverse(job.spec.priority), job.permit != Permit::Scarce));
         }
     }
+}
+
+fn gate(label: &str) -> Option<Gate> {
+    let (scope, name) = label.split_once(' ')?;
+    Some((*LimitScope::ALL.get(scope.parse::<usize>().ok()?)?, name.into()))
 }
 
 fn has_gate_in(labels: &HashSet<String>, job: &JobSpec) -> bool {

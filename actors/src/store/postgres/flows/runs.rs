@@ -54,7 +54,9 @@ impl Task for Rewind {
 
 async fn rewind(conn: &PgConnection, request: &Rewind) -> Result<Rewound, PgError> {
     let (job, from) = (uuid(&request.job), &*request.from);
-    let [rows, steps] = conn.run([query!(LOCK, job), query!(STEP, job, from)]).await?;
+    // The first statement misses a flow that succeeds while it waits for the lock, because that row moves.
+    let lock = || query!(LOCK, job);
+    let [_, rows, steps] = conn.run([lock(), lock(), query!(STEP, job, from)]).await?;
     let Some(row) = rows.first() else { return Ok(Rewound::Unknown) };
     let state = state(row.try_get(0)?, row.try_get(1)?)?;
     if let Some(refusal) = request.refusal(row.try_get::<_, i32>(2)?.unsigned_abs(), state) {

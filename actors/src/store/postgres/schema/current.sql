@@ -347,8 +347,7 @@ CREATE TABLE meshwork.output (
     PRIMARY KEY (job, next_offset)
 );
 
--- The time of the last announcement of new jobs. Unlike a row, a sequence can be set without blocking other
--- transactions.
+-- Limits the rate of announcements of new jobs. See `next_announcement`.
 CREATE SEQUENCE meshwork.announced_ms;
 
 -- =====================================================================================================================

@@ -52,6 +52,8 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/jobs/attempts.sql"),
         include_str!("functions/jobs/transfer.sql"),
         include_str!("functions/jobs/due.sql"),
+        include_str!("functions/jobs/floors.sql"),
+        include_str!("functions/jobs/turns.sql"),
         include_str!("functions/limits/parking.sql"),
         include_str!("functions/jobs/claims.sql"),
         include_str!("functions/limits/rivals.sql"),

@@ -4,7 +4,7 @@
 -- SQL, so sharing a definition costs nothing at run time. `s` is the job's row of `job_states`, and `me` is the calling
 -- node. An argument gets no parentheses, and must not contain a comma or a brace.
 --
--- The first three definitions are conditions. Most others are assignments for `UPDATE ONLY meshwork.job_states s SET`.
+-- The first four definitions are conditions. Most others are assignments for `UPDATE ONLY meshwork.job_states s SET`.
 
 -- The fence of an attempt's writes: the job is still running under the attempt's token.
 RUNS_WITH(token):
@@ -17,6 +17,10 @@ RESUMES:
 -- Such a flow is queued or parked. This is the predicate of the index `resuming`.
 IS_DUE_TO_RESUME:
     s.was_suspended AND s.error IS NULL AND (s.state + 0 = {QUEUED} OR s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {PARKED})
+
+-- SQL has enqueued the job for another node after `fresh_ms`.
+IS_FRESH:
+    s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node)
 
 -- The caller becomes the owner of a due job, under a new fencing token.
 CLAIM(stamp):

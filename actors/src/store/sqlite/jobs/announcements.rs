@@ -23,5 +23,10 @@ pub(crate) fn poll(connection: &Connection, seen: &mut u64) -> rusqlite::Result<
     let sum = "SELECT coalesce(sum(renewals), 0) FROM nodes WHERE generation = 0";
     let ticket = connection.prepare_cached(sum)?.query_row([], |row| unsigned(row, 0))?;
     let is_new = std::mem::replace(seen, ticket) != ticket;
-    Ok(is_new.then_some(Notice::Announced { node: None, nudge: Nudge::WAKE, ticket }))
+    Ok(is_new.then_some(Notice::Announced {
+        node: None,
+        nudge: Nudge::WAKE,
+        ticket,
+        opens_window: true,
+    }))
 }

@@ -1,4 +1,4 @@
-//! Claims due jobs for a node, in the order decided by `ClaimRotation`.
+//! Claims due jobs for a node, as `ClaimPlanner` directs.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 use meshwork_protocol::store::jobs::affinity::Claimed;
-use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim, GateReport};
 use rusqlite::Params;
 
 use super::due::{is_invalid_row, select, set_aside};
@@ -85,13 +85,19 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<OperationResul
     };
     expire(tx)?;
     promote(tx, set)?;
-    let claimed = if let Some(rules) = tx.limits() {
+    let (claimed, gates) = if let Some(rules) = tx.limits() {
         claim_gated(tx, &rules, request, (owner, set))?
     } else {
         let seqs = select(tx, request, (owner, set), &BTreeSet::new())?;
-        Claimed { jobs: claim(tx, seqs, owner, request)?, ..Claimed::default() }
+        (
+            Claimed { jobs: claim(tx, seqs, owner, request)?, ..Claimed::default() },
+            GateReport::default(),
+        )
     };
-    Ok(Ok(Claimed { left: tx.rotation.borrow_mut().end_claim(), ..claimed }))
+    // The planner is in memory, so it advances even if the transaction fails.
+    let mut planner = tx.planner.borrow_mut();
+    let left = planner.end_claim(request, &claimed.jobs, &gates, tx.now.monotonic_ms);
+    Ok(Ok(Claimed { left, ..claimed }))
 }
 
 /// Queues the scheduled and failed jobs of the handler set that are now due, except in paused
@@ -152,8 +158,7 @@ fn claim(
             Err(e) if is_invalid_row(&e) => set_aside(tx, seq, &e)?,
             Err(e) => return Err(e),
         }
-        if let Some(ClaimedJob { spec, .. }) = claimed.last().filter(|_| bytes >= CLAIM_BYTES_MAX) {
-            tx.rotation.borrow_mut().resume_after(spec.priority, &spec.tenant, tx.now.monotonic_ms);
+        if bytes >= CLAIM_BYTES_MAX {
             break;
         }
     }

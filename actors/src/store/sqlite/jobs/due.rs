@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use meshwork_protocol::fair::BlockedKinds;
-use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
-use meshwork_protocol::store::ClaimDue;
+use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::jobs::claims::{AffinityFilter, DueJob, DueJobs};
+use meshwork_protocol::store::{ClaimDue, HandlerQueue};
 use rusqlite::{OptionalExtension, Params};
 
 use super::affinity::RESERVED_FOR;
@@ -42,6 +42,7 @@ macro_rules! due {
 /// A pair of queries: for jobs with this node's affinity, and for jobs with any affinity.
 type ByAffinity = (&'static str, &'static str);
 
+const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 pub(crate) const NEXT_HANDLER: &str = sql!("
     SELECT handler, priority FROM job_states INDEXED BY due
     WHERE state = " QUEUED " AND handler >= ?1 ORDER BY handler, priority DESC LIMIT 1");
@@ -73,8 +74,16 @@ pub(crate) fn select(
     let mut handlers = without_queues(tx, handlers, &request.except.queues)?;
     handlers.retain(|(of, _)| !closed.contains(&of.seq));
     let max = request.max.min(CLAIM_MAX);
-    // The rotation among tenants is in memory, so it advances even if the transaction fails.
-    tx.rotation.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.monotonic_ms)
+    tx.planner.borrow_mut().select(&mut due, handlers, &request.except, max, tx.now.monotonic_ms)
+}
+
+/// Returns the names of the lane with this seq in `handlers`.
+pub(crate) fn lane(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<HandlerQueue> {
+    tx.connection.prepare_cached(LANE)?.query_row([seq], |row| {
+        let queue = Some(name(row, 1, QueueName::new)?);
+        let queue = queue.filter(|queue| queue.as_str() != QueueName::DEFAULT);
+        Ok(HandlerQueue { handler: name(row, 0, HandlerName::new)?, queue })
+    })
 }
 
 /// One node's view of the due jobs.
@@ -149,6 +158,10 @@ fn by(affinity: AffinityFilter, (own, any): ByAffinity) -> &'static str {
 impl DueJobs for DueRows<'_> {
     type Handler = LaneSeqs;
     type Error = rusqlite::Error;
+
+    fn lane(&mut self, of: LaneSeqs) -> rusqlite::Result<HandlerQueue> {
+        lane(self.tx, of.seq)
+    }
 
     fn level(&mut self, of: LaneSeqs, below: i16) -> rusqlite::Result<Option<i16>> {
         self.number(LEVEL, (of.seq, self.owner, below))

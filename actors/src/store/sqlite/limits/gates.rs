@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
-use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
+use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::jobs::affinity::Claimed;
-use meshwork_protocol::store::jobs::claims::DueJob;
+use meshwork_protocol::store::jobs::claims::{DueJob, GateReport};
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
@@ -22,7 +22,9 @@ use rusqlite::{OptionalExtension, Params, Row};
 
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::{LaneSeqs, Tx};
-use crate::store::sqlite::jobs::due::{DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside};
+use crate::store::sqlite::jobs::due::{
+    self, DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside,
+};
 use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
 
 /// The `due_by` of a parked job. The statements use its literal value.
@@ -93,7 +95,6 @@ pub(crate) const RESUMING: &str = resuming!(
     "handler = ?1 AND priority = ?2 AND tenant > ?3 ORDER BY tenant, due_ms, seq LIMIT ?4"
 );
 const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
-const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 
 /// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
 pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
@@ -176,14 +177,14 @@ pub(crate) fn claim_gated(
     rules: &Rules,
     request: &ClaimDue,
     (owner, set): (i64, i64),
-) -> rusqlite::Result<Claimed> {
+) -> rusqlite::Result<(Claimed, GateReport)> {
     let now_us = number(tx.now.monotonic_ms.saturating_mul(1_000));
     if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
         let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;
         forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
     }
     let mut claiming = ClaimTx { tx, request, owner, set };
-    let claimed = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
+    let (claimed, report) = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
@@ -192,7 +193,7 @@ pub(crate) fn claim_gated(
         let limits = tx.read_limits()?;
         tx.queues.borrow_mut().limits = limits;
     }
-    Ok(claimed)
+    Ok((claimed, report))
 }
 
 impl GateRows for Tx<'_> {
@@ -227,14 +228,6 @@ struct ClaimTx<'a> {
 impl ClaimTx<'_> {
     fn write(&self, sql: &str, of: impl Params) -> rusqlite::Result<()> {
         self.tx.connection.prepare_cached(sql)?.execute(of).map(drop)
-    }
-
-    fn lane(&self, seq: i64) -> rusqlite::Result<HandlerQueue> {
-        self.tx.connection.prepare_cached(LANE)?.query_row([seq], |row| {
-            let queue = Some(name(row, 1, QueueName::new)?);
-            let queue = queue.filter(|queue| queue.as_str() != QueueName::DEFAULT);
-            Ok(HandlerQueue { handler: name(row, 0, HandlerName::new)?, queue })
-        })
     }
 
     fn seq(&self, HandlerQueue { handler, queue }: &HandlerQueue) -> rusqlite::Result<i64> {
@@ -272,7 +265,7 @@ impl WaitingJobs for ClaimTx<'_> {
         }
         let (set, mut lanes) = (self.tx.set(self.set)?, Vec::new());
         for seq in seqs {
-            let lane = self.lane(seq)?;
+            let lane = due::lane(self.tx, seq)?;
             if !self.tx.is_paused(lane.queue.as_ref()) {
                 lanes.push((lane, set.binary_search_by_key(&seq, |of| of.seq).is_ok()));
             }
@@ -320,7 +313,7 @@ impl ResumingFlows for ClaimTx<'_> {
             if set.binary_search_by_key(&seq, |of| of.seq).is_ok()
                 && let Some(highest) = level.query_row((seq, below), |row| row.get(0)).optional()?
             {
-                lanes.push((self.lane(seq)?, highest));
+                lanes.push((due::lane(self.tx, seq)?, highest));
             }
         }
         Ok(lanes)
@@ -348,7 +341,7 @@ impl ResumingFlows for ClaimTx<'_> {
     }
 
     fn replace_resumed(&mut self, tenant: Option<Tenant>) -> Option<Tenant> {
-        std::mem::replace(&mut self.tx.rotation.borrow_mut().resumed, tenant)
+        std::mem::replace(&mut self.tx.planner.borrow_mut().resumed, tenant)
     }
 }
 
@@ -363,7 +356,7 @@ impl GatedJobs for ClaimTx<'_> {
             if set.binary_search_by_key(&seq, |of| of.seq).is_err() {
                 continue;
             }
-            let lane = self.lane(seq)?;
+            let lane = due::lane(self.tx, seq)?;
             for (from, to, max) in [on_permit, (0, number(self.tx.now.monotonic_ms), max as i64)] {
                 let mut rows = read.query((seq, from, to, max))?;
                 while let Some(row) = rows.next()? {
@@ -405,14 +398,19 @@ impl GatedJobs for ClaimTx<'_> {
         last.query_row(of, |row| Ok(parked_tenant(row))).optional()
     }
 
-    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound> {
-        self.tx.rotation.borrow_mut().key_rounds.replace(&wake.lane, &wake.key, round)
+    fn replace_round(
+        &mut self,
+        wake: &Wake,
+        priority: i16,
+        round: Option<KeyRound>,
+    ) -> Option<KeyRound> {
+        self.tx.planner.borrow_mut().key_rounds.replace(&wake.lane, &wake.key, priority, round)
     }
 
     fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
         let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
         let lanes = due.handlers(self.set, &BTreeSet::new())?;
-        lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
+        lanes.iter().map(|(of, _)| due::lane(self.tx, of.seq)).collect()
     }
 
     fn select(
@@ -424,14 +422,6 @@ impl GatedJobs for ClaimTx<'_> {
         let closed = closed.iter().map(|lane| self.seq(lane)).collect::<Result<_, _>>()?;
         let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
         select(self.tx, &request, (self.owner, self.set), &closed)
-    }
-
-    fn resume_after(&mut self, job: &JobSpec) {
-        self.tx.rotation.borrow_mut().resume_after(
-            job.priority,
-            &job.tenant,
-            self.tx.now.monotonic_ms,
-        );
     }
 
     fn read(&mut self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {

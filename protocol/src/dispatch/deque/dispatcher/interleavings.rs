@@ -336,7 +336,12 @@ impl Model {
                     PeerProfile { handlers: digest, is_suspect: n % 2 == 1, is_linked: true };
                 Input::Members(["t", "u", "v"].map(|name| (node(name), peer_info)).into())
             }
-            2 => Input::Notice(Notice::Announced { node: None, nudge, ticket: n.into() }),
+            2 => Input::Notice(Notice::Announced {
+                node: None,
+                nudge,
+                ticket: n.into(),
+                opens_window: n % 4 < 2,
+            }),
             3 => Input::Notice(
                 [Notice::Listening(n > 63), Notice::For(peer, nudge)][usize::from(n % 2)].clone(),
             ),

@@ -26,7 +26,7 @@ use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::OrderBy;
 use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::ClaimDue;
+use crate::store::jobs::claims::{ClaimDue, GateReport};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
@@ -89,7 +89,12 @@ pub trait GatedJobs: WaitingJobs + ResumingFlows {
     fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, Self::Error>;
 
     /// See [`KeyRounds::replace`](crate::store::limits::turns::KeyRounds::replace).
-    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound>;
+    fn replace_round(
+        &mut self,
+        wake: &Wake,
+        priority: i16,
+        round: Option<KeyRound>,
+    ) -> Option<KeyRound>;
 
     /// Lists the lanes that have queued jobs.
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
@@ -102,9 +107,6 @@ pub trait GatedJobs: WaitingJobs + ResumingFlows {
         closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Self::Error>;
-
-    /// Makes the next selection continue with the tenant after that of `job`.
-    fn resume_after(&mut self, job: &JobSpec);
 
     /// Reads a queued or parked job. If it is unreadable, marks it as dead and returns `None`.
     fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
@@ -126,7 +128,7 @@ pub fn claim<S: GatedJobs>(
     rules: &Rules,
     request: &ClaimDue,
     now_ms: u64,
-) -> Result<Claimed, S::Error> {
+) -> Result<(Claimed, GateReport), S::Error> {
     let mut claim = GatedClaim {
         store,
         meter: Meter::new(rules, now_ms),
@@ -230,22 +232,28 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         else {
             return Ok((0, has_more));
         };
-        let (mut jobs, mut round) = (Vec::new(), None);
-        if let Some(KeyRound { served, last }) = self.store.replace_round(wake, None) {
-            jobs = self.store.parked(lane, key, Some((priority, &served)), max)?;
-            round = jobs
-                .first()
-                .filter(|(_, next)| *next <= last)
-                .map(|(_, next)| (next.clone(), last));
+        let (mut jobs, mut turn) = (Vec::new(), None);
+        if let Some(round) = self.store.replace_round(wake, priority, None) {
+            let after = round.served.as_ref().map(|served| (priority, served));
+            jobs = self.store.parked(lane, key, after, max)?;
+            let next = jobs.first().filter(|(_, next)| *next <= round.last);
+            turn = next.map(|(_, next)| (next.clone(), round));
         }
-        if let Some((next, _)) = &round {
-            firsts.retain(|((level, ..), tenant)| level.0 < priority || tenant < next);
-        } else {
-            jobs.clear();
-            round = self.store.last_parked(wake, priority)?.map(|last| (first, last));
+        match &turn {
+            // After the last tenant come those before this one, and then the lower priorities.
+            Some((next, KeyRound { served: Some(_), .. })) => {
+                firsts.retain(|((level, ..), tenant)| level.0 < priority || tenant < next);
+            }
+            Some(_) => jobs.clear(),
+            None => {
+                jobs.clear();
+                let last = self.store.last_parked(wake, priority)?;
+                turn = last.map(|last| (first, KeyRound { served: None, turns: 0, last }));
+            }
         }
-        let round = round.filter(|(served, last)| served < last);
-        self.store.replace_round(wake, round.map(|(served, last)| KeyRound { served, last }));
+        let round =
+            turn.and_then(|(next, round)| round.after_turn(&next, self.except.weight(&next)));
+        self.store.replace_round(wake, priority, round);
         for ((.., seq), _) in jobs.into_iter().chain(firsts).take(max) {
             self.store.unpark(seq)?;
         }
@@ -290,8 +298,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(())
     }
 
-    /// Excludes the lanes of queues and handlers that are at their limit. This must happen before a
-    /// selection advances the tenant rotation.
+    /// Excludes the lanes of queues and handlers that are at their limit.
     fn close_lanes(&mut self) -> Result<(), S::Error> {
         for lane in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
@@ -309,7 +316,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     /// job is left.
     fn fill(&mut self, lowest: i32, most: usize) -> Result<(), S::Error> {
         let (mut refused, mut last_lane) = (0, None);
-        self.except.lowest = Some(lowest);
+        self.except.progress.lowest = Some(lowest);
         while self.taken.len() < most.min(self.max) {
             if let Some(lane) = last_lane.take_if(|_| refused >= PARK_MAX) {
                 self.wakes.insert((lane, "".into()), self.now_ms);
@@ -319,13 +326,17 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             let wanted = (most - self.taken.len()).max(refused / 4);
             let seqs = self.store.select(&self.except, &self.closed, wanted)?;
             let refused_before = refused;
-            for seq in seqs {
+            for (nth, seq) in seqs.into_iter().enumerate() {
                 let Some(job) = self.store.read(seq)? else { continue };
                 let gates = self.meter.read(self.store, Names::of(&job.spec))?;
                 if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
                     self.refuse(seq, &job.spec, gate)?;
                     (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
                 } else if self.taken.len() < most {
+                    let (progress, spec) = (&mut self.except.progress, &job.spec);
+                    progress.has_first |= nth == 0;
+                    progress.last =
+                        Some((spec.priority, HandlerQueue::of(spec), spec.tenant.clone()));
                     self.take(TakenJob { seq, job, gates, needs_token: true })?;
                     if self.bytes >= CLAIM_BYTES_MAX {
                         break;
@@ -338,16 +349,6 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             if refused == refused_before {
                 break;
             }
-        }
-        // The selections also advanced the rotation past refused tenants, so move it back.
-        let closes_lane = |taken: &&TakenJob| {
-            let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
-            gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
-        };
-        let selected = || self.taken.iter().filter(|it| it.needs_token);
-        let last = selected().rfind(closes_lane).or(selected().next_back());
-        if let Some(last) = last.filter(|_| refused > 0 || self.bytes >= CLAIM_BYTES_MAX) {
-            self.store.resume_after(&last.job.spec);
         }
         Ok(())
     }
@@ -416,7 +417,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 
     /// Stores the times at which parked jobs are rechecked. Then sets each claimed job's permit,
     /// and starts the jobs that come first.
-    fn finish(self, request: &ClaimDue) -> Result<Claimed, S::Error> {
+    fn finish(self, request: &ClaimDue) -> Result<(Claimed, GateReport), S::Error> {
         let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
@@ -455,8 +456,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 job.started_in = Some(request.owner.generation);
             }
         }
+        let held = taken.iter().filter(|it| !it.needs_token).map(|it| it.job.spec.id).collect();
         let jobs = taken.into_iter().map(|it| it.job).collect();
-        Ok(Claimed { jobs, left: Vec::new(), rivals: rivals.lanes })
+        let scarce = scarce.into_iter().map(|at| meter.readings[at].gate.clone()).collect();
+        Ok((Claimed { jobs, left: Vec::new(), rivals: rivals.lanes }, GateReport { scarce, held }))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim, InMemory};
+use crate::store::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim, GateReport, InMemory};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::model::{Apply, JobTable};
 use crate::store::request::Request;
@@ -41,7 +41,7 @@ impl JobTable {
         self.expire(now);
         let handlers = self.handlers.get(&m.owner.node).cloned().unwrap_or_default();
         self.promote(now, &handlers);
-        let claimed = if self.gates.are_in_use() {
+        let (claimed, gates) = if self.gates.are_in_use() {
             self.claim_gated(now, m, &handlers)
         } else {
             let (mut seqs, mut bytes) = (self.select(now, m, &handlers, &BTreeSet::new()), 0);
@@ -51,12 +51,12 @@ impl JobTable {
             };
             if let Some(last) = seqs.iter().position(is_last) {
                 seqs.truncate(last + 1);
-                let spec = &self.rows[&seqs[last]].spec;
-                self.rotation.resume_after(spec.priority, &spec.tenant, now.monotonic_ms);
             }
-            Claimed { jobs: self.claim_rows(now, m, seqs, m.start), ..Claimed::default() }
+            let jobs = self.claim_rows(now, m, seqs, m.start);
+            (Claimed { jobs, ..Claimed::default() }, GateReport::default())
         };
-        Ok(Claimed { left: self.rotation.end_claim(), ..claimed })
+        let left = self.planner.end_claim(m, &claimed.jobs, &gates, now.monotonic_ms);
+        Ok(Claimed { left, ..claimed })
     }
 
     /// Selects the jobs that a claim takes, skipping the `closed` lanes.
@@ -70,7 +70,7 @@ impl JobTable {
         let node = &m.owner.node;
         let max = m.max.min(CLAIM_MAX);
         let except = &m.except.kinds;
-        let mut rotation = std::mem::take(&mut self.rotation);
+        let mut planner = std::mem::take(&mut self.planner);
         let none = BTreeSet::new();
         let skipped = if m.except.suspects { &self.suspects } else { &none };
         let mut due = InMemory {
@@ -83,8 +83,8 @@ impl JobTable {
         };
         let mut levels = self.levels(handlers);
         levels.retain(|(of, _)| !m.except.skips_lane(of) && !closed.contains(of));
-        let Ok(seqs) = rotation.take(&mut due, levels, &m.except, max, now.monotonic_ms);
-        self.rotation = rotation;
+        let Ok(seqs) = planner.select(&mut due, levels, &m.except, max, now.monotonic_ms);
+        self.planner = planner;
         seqs
     }
 

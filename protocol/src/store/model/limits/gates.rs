@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{JobId, Tenant};
 use crate::job::handlers::HandlerSet;
-use crate::job::{ClaimedJob, JobSpec, JobState};
+use crate::job::{ClaimedJob, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimDue, DueJob, DueSet, InMemory};
+use crate::store::jobs::claims::{ClaimDue, DueJob, DueSet, GateReport, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow,
@@ -36,14 +36,14 @@ impl JobTable {
         now: StoreTime,
         request: &ClaimDue,
         handlers: &HandlerSet,
-    ) -> Claimed {
+    ) -> (Claimed, GateReport) {
         self.gates.forget_full_buckets(now);
         let rules = self.gates.rules.clone();
         let mut claiming = TableClaim { table: self, now, request, handlers };
-        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
+        let Ok((claimed, report)) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
         let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
         self.debit(now, started.map(|job| job.spec.id), None);
-        claimed
+        (claimed, report)
     }
 
     /// Takes a token from each rate limit of `jobs`, which have just started. A flow that resumes
@@ -196,7 +196,7 @@ impl ResumingFlows for TableClaim<'_> {
     }
 
     fn replace_resumed(&mut self, tenant: Option<Tenant>) -> Option<Tenant> {
-        std::mem::replace(&mut self.table.rotation.resumed, tenant)
+        std::mem::replace(&mut self.table.planner.resumed, tenant)
     }
 }
 
@@ -244,8 +244,13 @@ impl GatedJobs for TableClaim<'_> {
         Ok(last.map(|job| job.1.clone()))
     }
 
-    fn replace_round(&mut self, wake: &Wake, round: Option<KeyRound>) -> Option<KeyRound> {
-        self.table.rotation.key_rounds.replace(&wake.lane, &wake.key, round)
+    fn replace_round(
+        &mut self,
+        wake: &Wake,
+        priority: i16,
+        round: Option<KeyRound>,
+    ) -> Option<KeyRound> {
+        self.table.planner.key_rounds.replace(&wake.lane, &wake.key, priority, round)
     }
 
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
@@ -260,10 +265,6 @@ impl GatedJobs for TableClaim<'_> {
     ) -> Result<Vec<u64>, Infallible> {
         let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
         Ok(self.table.select(self.now, &request, self.handlers, closed))
-    }
-
-    fn resume_after(&mut self, job: &JobSpec) {
-        self.table.rotation.resume_after(job.priority, &job.tenant, self.now.monotonic_ms);
     }
 
     fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {

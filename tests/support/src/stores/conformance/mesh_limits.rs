@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{ClaimFilter, Reserve};
+use meshwork_protocol::fair::{ClaimFilter, Reserve, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Recorded, Terms};
 use meshwork_protocol::store::inspect::waits::WaitReason;
@@ -597,6 +597,138 @@ pub(super) async fn tenants_share_a_limit_round_robin(t: Subject) {
         complete(&t, &jobs).await;
     }
     assert_eq!(of_y, 5);
+}
+
+pub(super) async fn tenants_share_every_kind_of_limit_by_weight(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let named = [("x".parse().unwrap(), TenantOptions::new().weight(3))].into();
+    let options = Arc::new(TenantOptionsMap { named, ..TenantOptionsMap::default() });
+    let except = Arc::new(ClaimFilter { options, ..ClaimFilter::default() });
+    let targets =
+        [LimitTarget::key("k"), LimitTarget::queue("mail"), LimitTarget::handler("digest")];
+    let cases = targets.iter().flat_map(|target| [1, 2, 3].map(|permits| (target, permits)));
+    for ((target, permits), first) in cases.zip((0..).step_by(100)) {
+        set_limit(&t, target.clone(), Some(at_once(permits))).await;
+        let job = |n: u64| JobSpec {
+            tenant: ["x", "y"][n as usize % 2].parse().unwrap(),
+            ..with_key(in_queue(n, "mail"), "k")
+        };
+        store(&t, (first..first + 100).map(job)).await;
+        let mut order = String::new();
+        while order.len() < 48 {
+            let request = ClaimDue { owner: a.clone(), max: 16, start: 16, except: except.clone() };
+            let jobs = ask(&t.store, request).await.unwrap();
+            assert_eq!(jobs.len(), permits as usize);
+            order.extend(jobs.iter().map(|job| job.spec.tenant.as_str()));
+            complete(&t, &jobs).await;
+        }
+        let of_x = order.matches('x').count();
+        assert!(of_x.abs_diff(36) <= permits as usize, "{target:?} with {permits}: {order}");
+        ask(&t.store, Cancel { jobs: (first..first + 100).map(id).collect() }).await.unwrap();
+        set_limit(&t, target.clone(), None).await;
+    }
+}
+
+pub(super) async fn turns_at_one_limit_do_not_move_those_at_another(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::queue("q*"), Some(at_once(1))).await;
+    let job = |n: u64| {
+        let (queue, tenant) = [("q1", "a"), ("q1", "b"), ("q2", "c"), ("q2", "d")][n as usize % 4];
+        JobSpec { tenant: tenant.parse().unwrap(), ..in_queue(n, queue) }
+    };
+    store(&t, (0..40).map(job)).await;
+    let (mut running, mut order) = (run(&t, &a, 16).await, String::new());
+    for n in 100..108 {
+        complete(&t, &[running.remove(0)]).await;
+        // Jobs under no limit do not move the turns either.
+        store(&t, [of_tenant(n, "bb")]).await;
+        let mut jobs = run(&t, &a, 16).await;
+        jobs.retain(|job| job.spec.terms.queue.is_some());
+        order.extend(jobs.iter().map(|job| job.spec.tenant.as_str()));
+        running.extend(jobs);
+    }
+    assert_eq!(order, "bdacbdac");
+}
+
+/// Runs `claims` claims of up to `max` jobs to their end, and returns the jobs' tenants.
+async fn tenants_served(t: &Subject, owner: &Owner, claims: usize, max: usize) -> String {
+    let mut order = String::new();
+    for _ in 0..claims {
+        let jobs = run(t, owner, max).await;
+        order.extend(jobs.iter().map(|job| job.spec.tenant.as_str()));
+        complete(t, &jobs).await;
+    }
+    order
+}
+
+pub(super) async fn small_claims_serve_every_tenant_beside_any_kind_of_limit(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let targets = [
+        LimitTarget::tenant("*"),
+        LimitTarget::tenant("y"),
+        LimitTarget::key("*"),
+        LimitTarget::key("w"),
+        LimitTarget::queue("w"),
+        LimitTarget::queue("*"),
+    ];
+    let cases = targets.iter().flat_map(|target| [1, 2].map(|max| (target, max)));
+    for ((target, max), first) in cases.zip((0..).step_by(100)) {
+        set_limit(&t, target.clone(), Some(at_once(1))).await;
+        let job = |n: u64| {
+            let name = ["w", "x", "y", "z"][n as usize % 4];
+            JobSpec { tenant: name.parse().unwrap(), ..with_key(in_queue(n, name), name) }
+        };
+        store(&t, (first..first + 100).map(job)).await;
+        let order = tenants_served(&t, &a, 24 / max, max).await;
+        for name in ['w', 'x', 'y', 'z'] {
+            assert!(order.matches(name).count() >= 3, "{target:?} in claims of {max}: {order}");
+        }
+        ask(&t.store, Cancel { jobs: (first..first + 100).map(id).collect() }).await.unwrap();
+        set_limit(&t, target.clone(), None).await;
+    }
+}
+
+pub(super) async fn lowest_priority_is_served_although_its_oldest_job_is_at_a_limit(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, [keyed(0)]).await;
+    assert_eq!(run(&t, &a, 1).await.len(), 1);
+    let low = |job| JobSpec { priority: -1, ..job };
+    let first = [low(with_key(of_tenant(1, "l"), "k")), low(of_tenant(2, "l"))];
+    store(&t, first.into_iter().chain((3..40).map(|n| of_tenant(n, "h")))).await;
+    let order = tenants_served(&t, &a, 8, 2).await;
+    assert_eq!(order.matches('l').count(), 1, "{order}");
+}
+
+pub(super) async fn urgent_jobs_do_not_restart_the_round_at_a_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    store(&t, (0..30).map(|n| with_key(of_tenant(n, ["x", "y", "z"][n as usize % 3]), "k"))).await;
+    let (mut jobs, mut order) = (run(&t, &a, 16).await, String::new());
+    for n in 100..112 {
+        if n % 2 == 0 {
+            store(&t, [JobSpec { priority: 5, ..with_key(of_tenant(n, "u"), "k") }]).await;
+            assert!(run(&t, &a, 16).await.is_empty());
+        }
+        complete(&t, &jobs).await;
+        jobs = run(&t, &a, 16).await;
+        order.extend(jobs.iter().map(|job| job.spec.tenant.as_str()));
+    }
+    assert!(['x', 'y', 'z'].iter().all(|name| order.contains(*name)), "{order}");
+}
+
+pub(super) async fn other_claims_of_a_node_do_not_restart_a_round(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    store(&t, (0..30).map(|n| of_tenant(n, ["x", "y", "z"][n as usize % 3]))).await;
+    let tenants = ["x", "y", "z"].map(|name| name.parse().unwrap()).into();
+    let except = ClaimFilter { tenants, is_for_messages: true, ..ClaimFilter::default() };
+    let mut order = String::new();
+    for n in 100..106 {
+        order += &tenants_served(&t, &a, 1, 1).await;
+        store(&t, [of_tenant(n, "m")]).await;
+        assert_eq!(take_except(&t, &a, except.clone()).await, [n]);
+    }
+    assert_eq!(order, "xyzxyz");
 }
 
 pub(super) async fn turn_of_a_skipped_tenant_at_a_limit_key_goes_to_the_next(t: Subject) {

@@ -79,7 +79,10 @@ CREATE OR REPLACE FUNCTION meshwork.admit_guest(name text, generation bigint, st
 LANGUAGE plpgsql AS $$
 BEGIN
     IF generation = 0 AND NOT (strpos(new_jobs, '"pinned":') > 0 AND meshwork.notify_hosts(new_jobs::json)) THEN
-        PERFORM pg_notify('meshwork', format('%s %s 0 %s', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', stamp & 65535))
+        PERFORM pg_notify('meshwork', concat_ws(
+            -- The notification describes only the first job, so a node polls for any others.
+            ' ', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', 0, stamp & 65535, CASE WHEN json_array_length(new_jobs::json) > 1 THEN 'window' END
+        ))
         FROM json_array_element(new_jobs::json, 0) job;
     END IF;
     RETURN meshwork.node(name);
@@ -118,7 +121,7 @@ CREATE OR REPLACE FUNCTION meshwork.exchange(
     OUT taken bigint[], OUT taken_tokens bigint[], OUT taken_jobs bytea[],
     OUT released bigint[], OUT started bigint[], OUT ended bigint[],
     OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text,
-    OUT is_limited boolean, OUT gates text[], OUT scarce text[]
+    OUT is_limited boolean, OUT gates text[], OUT scarce text[], OUT held uuid[], OUT steady_ms bigint, OUT has_floors boolean
 ) LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
 DECLARE
@@ -166,9 +169,7 @@ BEGIN
         IF cardinality(step.followed) = 1 AND num_nonnulls(lists, unsettled) = 0 AND request IS NOT NULL AND me.is_live
             AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND NOT is_repeat AND NOT step.is_awaited
         THEN
-            passed := meshwork.claim_successor(me, step.followed[1], claim_stamp, request::jsonb, memory::jsonb);
-            claimed := passed.jobs;
-            next_memory := passed.memory;
+            claimed := meshwork.claim_successor(me, step.followed[1], claim_stamp, request::jsonb, memory::jsonb);
         END IF;
         unsettled := CASE WHEN claimed IS NULL THEN unsettled || step.followed END;
     END IF;
@@ -214,8 +215,10 @@ BEGIN
             others := step.others || mail;
             is_untidy := step.is_untidy;
             next_memory := step.memory;
+            has_floors := step.memory ? 'floors';
             gates := gates || step.gates;
             scarce := step.scarce;
+            held := step.held;
             EXIT WHEN claimed IS DISTINCT FROM '{}' OR is_untidy;
             IF memory::jsonb ? 'until_ms' AND (request::jsonb ? 'has_advanced' OR current_setting('meshwork.has_advanced', true) = 'on') THEN
                 memory := memory::jsonb - 'until_ms';
@@ -236,4 +239,5 @@ BEGIN
         END IF;
     END IF;
     is_live := me.is_live;
+    steady_ms := me.steady_ms;
 END $$;

@@ -76,7 +76,7 @@ impl Node {
 
     fn announce(&mut self, named: Option<&str>, ticket: u64) {
         let (node, nudge) = (named.map(node), Nudge::now(3));
-        self.handle(Input::Notice(Notice::Announced { node, nudge, ticket }));
+        self.handle(Input::Notice(Notice::Announced { node, nudge, ticket, opens_window: true }));
     }
 
     /// Runs until `end_ms`, and returns the effects since the last call.

@@ -65,6 +65,7 @@ BEGIN
         DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (deleted);
         DELETE FROM meshwork.steps w WHERE w.job = ANY (deleted);
         DELETE FROM meshwork.mail m WHERE m.job = ANY (deleted);
+        DELETE FROM meshwork.output o WHERE o.job = ANY (deleted);
         UPDATE meshwork.prerequisites p SET other = NULL WHERE p.other = ANY (deleted);
     END IF;
     IF cardinality(deleted) < cardinality(timers) THEN

@@ -28,7 +28,7 @@ BEGIN
     RETURN ARRAY(
         SELECT (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.affinity) || ' ' || level FROM ONLY meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level AND s.tenant = r.tenant
-            AND s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node) AND NOT s.has_key
+            AND {IS_FRESH} AND NOT s.has_key
         ORDER BY s.due_ms, s.seq LIMIT {SKIPPED_JOBS_MAX}
     );
 END $$;

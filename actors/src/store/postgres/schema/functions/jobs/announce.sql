@@ -1,7 +1,6 @@
 -- A transaction that notifies holds a server-wide lock until its commit is flushed, which serializes commits. So jobs
--- are announced at most once per 100 ms, and a node polls for that long after an announcement. The trigger runs at
--- commit, so that a long transaction cannot fall outside that window. The sequence holds the time of the last
--- announcement, because a sequence can be set without locking anything until the commit.
+-- are announced one by one only while they are few. Otherwise an announcement opens a *window* of 100 ms, in which a node
+-- polls and nothing is announced. The trigger runs at commit, so that a long transaction cannot fall outside that window.
 
 -- Returns false if the transaction may yet be prepared, which PostgreSQL refuses after a notification. The trigger also
 -- runs during `PREPARE TRANSACTION`, and under `SET CONSTRAINTS ALL IMMEDIATE` it runs during the insert.
@@ -18,15 +17,35 @@ BEGIN
     );
 END $$;
 
+-- Returns the end of a notification if one is to be sent now: a ticket, and `window` if it opens one.
+--
+-- Each announcement uses up a quarter of a window's time, and one that is half a window ahead of the clock opens a window.
+-- `announced_ms` holds twice the time up to which they are used up, plus one for a window. Unlike a row, a sequence can be
+-- set without locking anything until the commit.
+CREATE OR REPLACE FUNCTION meshwork.next_announcement() RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    quarter CONSTANT bigint := {ANNOUNCE_EVERY_MS} / 4;
+    now_ms bigint := meshwork.server_ms();
+    last bigint := (SELECT last_value FROM meshwork.announced_ms);
+    -- The clock may have been set back.
+    ahead_ms bigint := CASE WHEN last / 2 - now_ms <= {ANNOUNCE_EVERY_MS} THEN last / 2 - now_ms ELSE -{ANNOUNCE_EVERY_MS} END;
+    opens boolean := ahead_ms >= CASE last % 2 WHEN 1 THEN -quarter ELSE 2 * quarter END;
+BEGIN
+    IF last % 2 = 1 AND ahead_ms > 0 OR NOT meshwork.may_notify() THEN
+        RETURN NULL;
+    END IF;
+    PERFORM setval('meshwork.announced_ms', CASE WHEN opens THEN 2 * (now_ms + {ANNOUNCE_EVERY_MS}) + 1 ELSE 2 * (now_ms + greatest(ahead_ms, 0) + quarter) END);
+    RETURN concat_ws(' ', hashint8(now_ms) & 65535, CASE WHEN opens THEN 'window' END);
+END $$;
+
 CREATE OR REPLACE FUNCTION meshwork.announce() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    now_ms bigint := meshwork.server_ms();
+    ending text := meshwork.next_announcement();
 BEGIN
-    IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
-        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format(
-            '%s %s %s %s', n.id, NEW.priority, greatest(NEW.due_ms - c.steady_ms, 0), hashint8(now_ms) & 65535
-        )) FROM meshwork.nodes n, meshwork.clock() c WHERE n.seq = NEW.affinity;
+    IF ending IS NOT NULL THEN
+        PERFORM pg_notify('meshwork', concat_ws(' ', n.id, NEW.priority, greatest(NEW.due_ms - c.steady_ms, 0), ending))
+        FROM meshwork.nodes n, meshwork.clock() c WHERE n.seq = NEW.affinity;
     END IF;
     RETURN NULL;
 END $$;
@@ -43,15 +62,14 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.announce_signal() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
-    now_ms bigint := meshwork.server_ms();
+    ending text;
 BEGIN
     INSERT INTO meshwork.unsettled (job, source, unchecked) VALUES (NEW.job, NEW.source, CASE WHEN meshwork.has_fixed_snapshot() THEN NEW.seq END);
     IF NEW.address IS NOT NULL AND NOT meshwork.has_fixed_snapshot() THEN
         PERFORM meshwork.supersede_signal(NEW.address, NEW.job);
     END IF;
-    IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
-        PERFORM setval('meshwork.announced_ms', now_ms), pg_notify('meshwork', format('{JOBS_DUE} %s', hashint8(now_ms) & 65535));
-    END IF;
+    ending := meshwork.next_announcement();
+    PERFORM pg_notify('meshwork', '{JOBS_DUE} ' || ending) WHERE ending IS NOT NULL;
     RETURN NULL;
 END $$;
 

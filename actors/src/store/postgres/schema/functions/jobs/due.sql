@@ -3,17 +3,6 @@
 -- The indexes of queued jobs are ordered by lane, priority, tenant and due time. A *range* is the
 -- part for one lane, priority and tenant. Priorities and tenants are enumerated with one index
 -- probe each, so the cost of a search does not depend on the number of jobs.
---
--- While any session holds an old snapshot, PostgreSQL keeps the index entries of the jobs that have
--- left since. They are at the front of each range, and a probe has to step over them. A search
--- that turns out to be expensive makes the next one note a *floor* for each range, the position of its
--- oldest job. The following ones begin at the floors for a period, and probe only the gaps between
--- the known ranges. A job that appears below a floor, such as one that another node releases, is
--- found when the period ends. The next job of a serial key is nearly always below the floors, so
--- a claim that finds nothing after its node has advanced a key ends the period.
---
--- The floors are part of the *memory*, a JSON value that a claim returns to its node, and that the
--- node sends with its next request. The server keeps no state between calls.
 
 -- A search of the queued jobs of some lanes.
 CREATE TYPE meshwork.search AS (
@@ -35,16 +24,12 @@ CREATE TYPE meshwork.due_level AS (level integer, nths integer[]);
 
 CREATE TYPE meshwork.range AS (tenant text COLLATE "C", lane integer, from_ms bigint, from_seq bigint);
 
--- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
-CREATE OR REPLACE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
-    SELECT CASE WHEN (memory ->> 'until_ms')::bigint > meshwork.server_ms() THEN (memory ->> name)::bigint END
-$$;
-
--- Returns the floor of a range whose oldest job has this position, which is null if it has no job.
-CREATE OR REPLACE FUNCTION meshwork.floor_at(me meshwork.caller, search meshwork.search, due_ms bigint, seq bigint)
-RETURNS bigint[] LANGUAGE sql IMMUTABLE AS $$
-    SELECT least(ARRAY[due_ms, seq, search.period], ARRAY[me.steady_ms - {FLOOR_LAG_MS}, 0, search.period])
-$$;
+-- A job that a claim has locked.
+CREATE TYPE meshwork.candidate AS (
+    id uuid, place tid, due_ms bigint, seq bigint, is_own boolean, tenant text COLLATE "C",
+    -- Whether the job has a key and another node's affinity.
+    is_reserved boolean
+);
 
 -- Begins a search of the caller's lanes.
 CREATE OR REPLACE FUNCTION meshwork.begin_search(me meshwork.caller, memory jsonb) RETURNS meshwork.search LANGUAGE plpgsql AS $$
@@ -133,6 +118,11 @@ BEGIN
     RETURN ROW(level, array_positions(levels, level))::meshwork.due_level;
 END $$;
 
+-- Returns the lowest text above a name. Names have no control characters, so none lies between the two.
+CREATE OR REPLACE FUNCTION meshwork.name_after(name text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT name || chr(1)
+$$;
+
 -- Finds the first queued job from tenant `low` up to but excluding tenant `high`, if that is given.
 CREATE OR REPLACE FUNCTION meshwork.first_queued(
     me meshwork.caller, lane integer, level smallint, low text, high text, floor jsonb,
@@ -154,9 +144,9 @@ BEGIN
     END IF;
 END $$;
 
--- Finds up to `most` ranges with jobs in each of the lanes `nths`, by tenant. If `resumed` is a round, as
--- [last tenant, began_ms], it begins after that tenant and skips late tenants. Returns the floors too, with those of
--- the ranges that it visited.
+-- Finds up to `most` ranges with jobs in each of the lanes `nths`, by tenant. If `resumed` is a `Round`, as
+-- [from, began_ms, left], it begins at the name `from` and skips late tenants. Returns the floors too, with those of the
+-- ranges that it visited.
 CREATE OR REPLACE FUNCTION meshwork.find_ranges(
     me meshwork.caller, search meshwork.search, nths integer[], level smallint, resumed jsonb, most integer,
     OUT ranges meshwork.range[], OUT floors jsonb
@@ -169,7 +159,8 @@ DECLARE
     known_tenants text[];
     noted jsonb;
     next_known text COLLATE "C";
-    after text COLLATE "C";
+    low text COLLATE "C";
+    tenant text COLLATE "C";
     late integer;
     found_here integer;
     head record;
@@ -178,7 +169,7 @@ BEGIN
     floors := search.floors;
     FOREACH nth IN ARRAY nths LOOP
         lane := search.lanes[nth];
-        after := coalesce(resumed ->> 0, '');
+        low := coalesce(resumed ->> 0, '');
         late := 0;
         found_here := 0;
         IF floors IS NOT NULL THEN
@@ -188,28 +179,28 @@ BEGIN
             known_tenants := ARRAY(SELECT k FROM jsonb_object_keys(known) k ORDER BY k COLLATE "C");
         END IF;
         WHILE found_here < most LOOP
-            next_known := known_tenants[width_bucket(after, known_tenants) + 1];
-            -- Names have no control characters, so no name lies between `after` and `after || chr(1)`.
-            head := meshwork.first_queued(me, lane, level, after || chr(1), next_known, NULL);
+            next_known := coalesce(known_tenants[array_position(known_tenants, low)], known_tenants[width_bucket(low, known_tenants) + 1]);
+            head := meshwork.first_queued(me, lane, level, low, next_known, NULL);
             IF head.tenant IS NULL AND next_known IS NOT NULL THEN
                 head := meshwork.first_queued(
-                    me, lane, level, next_known, next_known || chr(1),
+                    me, lane, level, next_known, meshwork.name_after(next_known),
                     CASE WHEN (known -> next_known ->> 2)::bigint = search.period THEN known -> next_known END
                 );
                 head.tenant := next_known;
             END IF;
-            after := head.tenant;
-            EXIT WHEN after IS NULL;
-            IF (noted ? after OR pg_column_size(noted) + pg_column_size(floors) < 16384) AND search.skipped -> after IS NULL THEN
-                noted := noted || jsonb_build_object(after, meshwork.floor_at(me, search, head.due_ms, head.seq));
+            tenant := head.tenant;
+            EXIT WHEN tenant IS NULL;
+            low := meshwork.name_after(tenant);
+            IF (noted ? tenant OR pg_column_size(noted) + pg_column_size(floors) < 16384) AND search.skipped -> tenant IS NULL THEN
+                noted := noted || jsonb_build_object(tenant, meshwork.floor_at(me, search, head.due_ms, head.seq));
             END IF;
             IF head.due_ms IS NOT NULL
-                AND NOT search.skipped ?| ARRAY[after, search.handlers[nth] || ' ' || after, ' ' || lane || ' ' || after]
+                AND NOT search.skipped ?| ARRAY[tenant, search.handlers[nth] || ' ' || tenant, ' ' || lane || ' ' || tenant]
             THEN
-                IF head.due_ms > (resumed ->> 1)::bigint AND late < greatest({LATE_TENANTS_MAX}, {LATE_PER_JOB} * most) THEN
+                IF head.due_ms > (resumed ->> 1)::bigint AND tenant > resumed ->> 0 AND late < greatest({LATE_TENANTS_MAX}, {LATE_PER_JOB} * most) THEN
                     late := late + 1;
                 ELSE
-                    ranges := ranges || ROW(after, lane, head.due_ms, head.seq)::meshwork.range;
+                    ranges := ranges || ROW(tenant, lane, head.due_ms, head.seq)::meshwork.range;
                     found_here := found_here + 1;
                 END IF;
             END IF;
@@ -218,52 +209,6 @@ BEGIN
             floors := floors || jsonb_build_object(area, noted);
         END IF;
     END LOOP;
-END $$;
-
--- Returns how much of the indexes this transaction has read: entries, and pages.
-CREATE OR REPLACE FUNCTION meshwork.index_reads() RETURNS bigint[] LANGUAGE plpgsql AS $$
-DECLARE
-    index oid;
-    entries bigint := 0;
-    pages bigint := 0;
-BEGIN
-    -- Unlike an array literal, these constants follow a `REINDEX CONCURRENTLY`.
-    FOREACH index IN ARRAY ARRAY[
-        'meshwork.due'::regclass, 'meshwork.due_of'::regclass, 'meshwork.later'::regclass,
-        'meshwork.expiring'::regclass, 'meshwork.unsettled_pkey'::regclass
-    ] LOOP
-        entries := entries + pg_stat_get_xact_tuples_returned(index);
-        pages := pages + pg_stat_get_xact_blocks_fetched(index);
-    END LOOP;
-    RETURN ARRAY[entries, pages];
-END $$;
-
--- Returns the floors for the next claim, as part of the memory. `reads` is the result of `index_reads` at the beginning of
--- this claim, or null if it began at the floors. `work` is the number of jobs that it has changed. Unless it was untidy, no
--- scheduled or expiring job was due before `tidy_ms`.
-CREATE OR REPLACE FUNCTION meshwork.next_floors(
-    search meshwork.search, memory jsonb, began timestamptz, reads bigint[], work bigint, tidy_ms bigint
-) RETURNS jsonb LANGUAGE plpgsql AS $$
-DECLARE
-    now bigint[] := CASE WHEN reads IS NOT NULL THEN meshwork.index_reads() END;
-BEGIN
-    IF now[1] - reads[1] < 2000 + 12 * work AND now[2] - reads[2] < 200 + 16 * (work + coalesce(cardinality(search.lanes), 0)) THEN
-        RETURN '{}';
-    ELSIF search.floors IS NULL THEN
-        RETURN '{"floors": {}, "period": 0}';
-    END IF;
-    RETURN jsonb_build_object(
-        'floors', search.floors, 'period', search.period,
-        -- All nodes together spend a tenth of the time on searches without floors, but no job is hidden for over 5 s.
-        'until_ms', CASE WHEN reads IS NULL THEN (memory ->> 'until_ms')::bigint ELSE meshwork.server_ms() + least(
-            5000, 1000 * date_part('epoch', clock_timestamp() - began)
-                * (SELECT greatest(10 * count(*), 30) FROM meshwork.nodes n WHERE NOT n.reaped)
-        )::bigint END,
-        'due_ms', coalesce(tidy_ms - {FLOOR_LAG_MS}, meshwork.floor(memory, 'due_ms'), 0),
-        -- Unlike a query of the sequence, the function needs only the privilege USAGE.
-        'unsettled', CASE WHEN tidy_ms IS NULL THEN meshwork.floor(memory, 'unsettled')
-            ELSE coalesce(pg_sequence_last_value('meshwork.unsettled_seq_seq'), 1) - 256 END
-    );
 END $$;
 
 -- Returns whether jobs have expired or are unsettled.
@@ -279,4 +224,36 @@ BEGIN
                 AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
         ) late
     );
+END $$;
+
+-- Queues the scheduled and failed jobs that are due, about {PROMOTE_MAX} in all. Each lane that has any gets an equal
+-- share. Returns how many there were, and the earliest due time among them.
+CREATE OR REPLACE FUNCTION meshwork.promote(
+    me meshwork.caller, lanes integer[], from_ms bigint, OUT promoted bigint, OUT earliest_ms bigint
+) LANGUAGE plpgsql AS $$
+BEGIN
+    WITH late AS MATERIALIZED (
+        SELECT lane, k.*, {PROMOTE_MAX} / count(*) OVER () + 1 AS share
+        FROM unnest(lanes) lane
+        CROSS JOIN (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(due_by, now_ms)
+        CROSS JOIN LATERAL (
+            SELECT FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = lane AND s.due_by = k.due_by
+                AND s.due_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
+        ) any_job
+    ),
+    due AS MATERIALIZED (
+        SELECT l.id, late.now_ms FROM late CROSS JOIN LATERAL (
+            SELECT s.id FROM ONLY meshwork.job_states s
+            WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = late.lane AND s.due_by = late.due_by
+                AND s.due_ms BETWEEN coalesce(from_ms + late.now_ms - me.steady_ms, 0) AND late.now_ms
+                AND meshwork.may_take(s, me)
+            ORDER BY s.due_ms LIMIT late.share FOR NO KEY UPDATE SKIP LOCKED
+        ) l
+    ),
+    changed AS (
+        UPDATE ONLY meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
+            {END_SNOOZE}
+        FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
+    )
+    SELECT count(*), min(due_ms) INTO promoted, earliest_ms FROM changed;
 END $$;

@@ -136,6 +136,7 @@ DECLARE
     waits boolean := cardinality(named) > 0 OR enqueue.serial_key IS NOT NULL OR enqueue.debounce_key IS NOT NULL;
     problem text;
     lane integer;
+    place tid;
     parsed json;
     holder uuid;
     defaults meshwork.handler_defaults;
@@ -185,8 +186,11 @@ BEGIN
     END IF;
     -- Rejects arguments that are not JSON.
     parsed := enqueue.arguments;
-    IF num_nonnulls(enqueue.id, enqueue.unique_key) > 0 AND meshwork.has_fixed_snapshot() THEN
-        holder := meshwork.snapshot_conflict(job, enqueue.handler, enqueue.tenant, enqueue.unique_key);
+    IF num_nonnulls(enqueue.id, enqueue.unique_key) > 0 THEN
+        -- The insert would not conflict with a success, and would take its id and the unique key until the commit.
+        holder := coalesce((SELECT s.id FROM meshwork.successes s WHERE s.id = enqueue.id), CASE WHEN meshwork.has_fixed_snapshot() THEN
+            meshwork.snapshot_conflict(job, enqueue.handler, enqueue.tenant, enqueue.unique_key)
+        END);
         IF holder IS NOT NULL THEN
             IF holder = enqueue.id AND enqueue.checks_id THEN
                 PERFORM meshwork.check_repeat(holder, enqueue.tenant, enqueue.handler, enqueue.arguments);
@@ -235,7 +239,7 @@ BEGIN
             CASE WHEN expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN expires_in_ms IS NOT NULL THEN {MONOTONIC_CLOCK} END,
             coalesce(expires_at_ms, meshwork.after(steady_ms, expires_in_ms)),
             nullif(enqueue.queue, 'default'), enqueue.limit_key, enqueue.debounce_key IS NOT NULL
-        ) ON CONFLICT DO NOTHING RETURNING s.handler INTO lane;
+        ) ON CONFLICT DO NOTHING RETURNING s.handler, s.ctid INTO lane, place;
         EXIT WHEN FOUND;
         holder := meshwork.conflicting_job(job, enqueue.handler, enqueue.tenant, enqueue.unique_key);
         IF holder IS NOT NULL THEN
@@ -260,10 +264,10 @@ BEGIN
         -- Nodes ignore an invalid trace context.
         left(enqueue.traceparent || coalesce(' ' || nullif(enqueue.tracestate, ''), ''), 1024),
         nullif(enqueue.queue, 'default'), enqueue.metadata
-    ) ON CONFLICT DO NOTHING;
+    ) ON CONFLICT ON CONSTRAINT jobs_pkey DO NOTHING;
     IF NOT FOUND THEN
-        -- A job with this id has succeeded.
-        DELETE FROM ONLY meshwork.job_states s WHERE s.id = job;
+        -- The job with this id has succeeded since the check above.
+        DELETE FROM ONLY meshwork.job_states s WHERE s.ctid = place;
         PERFORM meshwork.check_repeat(job, enqueue.tenant, enqueue.handler, enqueue.arguments) WHERE enqueue.checks_id;
         RETURN job;
     END IF;

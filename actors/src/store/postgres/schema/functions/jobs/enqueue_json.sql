@@ -306,6 +306,8 @@ BEGIN
             SELECT * INTO awaited, must_succeed FROM meshwork.json_prerequisites(place, job -> 'after', duplicates, holders);
         END IF;
         id := meshwork.json_id(place, 'id', job ->> 'id');
+        -- The key of a holder that has finished since must not be taken out of order.
+        job := CASE WHEN reserved[nth - 1] IS NULL THEN job ELSE job - 'unique' END;
         stored := meshwork.json_insert(place, coalesce(reserved[nth - 1], id), job, parsed.arguments, awaited, must_succeed);
         IF stored <> id THEN
             duplicates := duplicates || id;

@@ -99,3 +99,40 @@ BEGIN
         it.outcomes[nth] := 1;
     END LOOP;
 END $$;
+
+-- Passes the serial key of the job `finished` to its successor, if that is all that `settle` and `claim_jobs` would do.
+-- Otherwise `jobs` is null. This needs no slot, because other transactions never see the key without a job at its front.
+CREATE OR REPLACE FUNCTION meshwork.claim_successor(
+    me meshwork.caller, finished uuid, first_stamp bigint, request jsonb, memory jsonb, OUT jobs bytea[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    next record;
+    search meshwork.search;
+BEGIN
+    -- Only a search notices that it needs floors.
+    IF (request -> 'nth')::bigint % 64 < 63 AND (request -> 'max')::integer > 1 AND NOT (memory ? 'floors' OR request ?| '{queues, skipped}') THEN
+        SELECT s.id, s.ctid, s.handler INTO next FROM ONLY meshwork.job_states s
+        WHERE s.id = (
+            SELECT n.id FROM meshwork.job_states f CROSS JOIN LATERAL (
+                SELECT n.id FROM ONLY meshwork.job_states n WHERE n.tenant = f.tenant AND n.serial_key = f.serial_key AND n.state IN ({UNFINISHED})
+                ORDER BY n.due_by & {BEHIND}, n.seq LIMIT 1
+            ) n WHERE f.id = finished AND NOT f.awaited
+        ) AND s.state + 0 = {SCHEDULED} AND s.due_by = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms <= me.steady_ms AND NOT s.suspect
+            AND s.limit_key IS NULL AND meshwork.may_take(s, me)
+            AND (s.affinity = me.node OR NOT s.has_key AND (s.stamp IS NOT NULL OR s.affinity = {ANY_NODE}))
+            AND NOT EXISTS (SELECT FROM ONLY meshwork.job_states q WHERE q.state = {QUEUED} AND q.handler + 0 > 0)
+        FOR NO KEY UPDATE SKIP LOCKED;
+    END IF;
+    IF FOUND THEN
+        search := meshwork.begin_search(me, NULL);
+        IF next.handler = ANY (search.lanes) AND (search.due_in_ms <= 0) IS NOT TRUE AND NOT meshwork.is_untidy(me, NULL)
+            AND (request -> 'handlers' ? search.handlers[array_position(search.lanes, next.handler)]) IS NOT TRUE
+            AND (me.limits_version = 0 OR NOT meshwork.has_wakes())
+        THEN
+            jobs := meshwork.claim_locked(
+                me, first_stamp, ARRAY[ROW(next.id, next.ctid, 0, 0, true, '', false)::meshwork.candidate],
+                (request -> 'start')::integer, request
+            );
+        END IF;
+    END IF;
+END $$;

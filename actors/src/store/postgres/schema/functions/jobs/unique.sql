@@ -83,6 +83,9 @@ BEGIN
     LOOP
         IF meshwork.has_fixed_snapshot() THEN
             holders[it.nth] := meshwork.snapshot_conflict(it.id, it.handler, it.tenant, it.key);
+        ELSIF it.id IS NOT NULL THEN
+            -- `take_key` meets no success, which has left the index.
+            holders[it.nth] := (SELECT s.id FROM meshwork.successes s WHERE s.id = it.id);
         END IF;
         FOR tries IN 1..9 LOOP
             EXIT WHEN holders[it.nth] IS NOT NULL OR meshwork.take_key(it.id, it.handler, it.tenant, it.key);

@@ -11,22 +11,16 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- Like `find_ranges`, but only ranges whose tenant, queue and handler have room, with that room in `caps`.
---
--- The tenants of a reached queue or handler limit have a round of their own. The round of their priority would not do,
--- because it ends with every claim that is not full, and the first tenant would get every permit.
 CREATE OR REPLACE FUNCTION meshwork.find_open_ranges(
     me meshwork.caller, search meshwork.search, nths integer[], level smallint, resumed jsonb, most integer,
-    INOUT gating meshwork.gating, OUT ranges meshwork.range[], OUT floors jsonb, OUT caps integer[], OUT is_partial boolean
+    INOUT gating meshwork.gating, OUT ranges meshwork.range[], OUT floors jsonb, OUT caps integer[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     wanted integer := most;
-    open integer[];
     found_now record;
-    turn record;
     first_floors jsonb := search.floors;
     first_skipped jsonb := search.skipped;
 BEGIN
-    is_partial := false;
     IF gating.moved >= 3072 OR gating.rejections >= {REJECTIONS_MAX} THEN
         gating.retry_ms := me.steady_ms;
         nths := '{}';
@@ -50,29 +44,9 @@ BEGIN
         RETURN;
     END IF;
     LOOP
-        ranges := '{}';
-        open := nths;
-        IF gating.turns <> '{}' THEN
-            FOR turn IN
-                SELECT t.name, array_agg(nth) AS nths FROM unnest(nths) nth CROSS JOIN LATERAL (
-                    SELECT level || ' ' || v.label AS name FROM meshwork.lane_labels(search.lanes[nth]) v
-                    WHERE gating.turns ? (level || ' ' || v.label) ORDER BY gating.rooms -> v.label LIMIT 1
-                ) t GROUP BY 1
-            LOOP
-                found_now := meshwork.find_ranges(me, search, turn.nths, level, gating.turns -> turn.name, wanted);
-                IF found_now.ranges = '{}' THEN
-                    gating.turns := gating.turns || jsonb_build_object(turn.name, jsonb_build_array('', me.steady_ms));
-                    found_now := meshwork.find_ranges(me, search, turn.nths, level, NULL, wanted);
-                END IF;
-                search.floors := found_now.floors;
-                ranges := ranges || ARRAY(SELECT r FROM unnest(found_now.ranges) r WHERE r.tenant > coalesce(resumed ->> 0, ''));
-                open := ARRAY(SELECT nth FROM unnest(open) nth WHERE nth <> ALL (turn.nths));
-                is_partial := true;
-            END LOOP;
-        END IF;
-        found_now := meshwork.find_ranges(me, search, open, level, resumed, wanted);
+        found_now := meshwork.find_ranges(me, search, nths, level, resumed, wanted);
         search.floors := found_now.floors;
-        ranges := ranges || found_now.ranges;
+        ranges := found_now.ranges;
         EXIT WHEN me.limit_scopes & {TENANT_LIMITS} = 0;
         gating := meshwork.estimate_gates(me, gating, ARRAY(
             SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_of(1, r.tenant) g
@@ -127,10 +101,9 @@ BEGIN
     gating.closed_queues := ARRAY(SELECT substr(r.key, 3) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '2 %' AND r.value = '0');
 END $$;
 
--- The outcome of `admit_in_order`. `rooms` and `last_tenants` have an entry per gate.
+-- The outcome of `admit_in_order`. `rooms` has an entry per gate.
 CREATE TYPE meshwork.admission AS (
-    kept meshwork.candidate[], rejected uuid[], rooms integer[], last_tenants text[], drawn meshwork.backlog[],
-    contested text[], rivals text[]
+    kept meshwork.candidate[], rejected uuid[], rooms integer[], drawn meshwork.backlog[], contested text[], rivals text[]
 );
 
 -- Goes through the jobs `chosen`, and keeps each whose gates all have room that no earlier rival needs. `rejected` has the
@@ -143,11 +116,10 @@ DECLARE
     nth integer;
     is_admitted boolean;
     earlier text[];
-    last_tenants text[];
 BEGIN
     result.kept := '{}';
     FOR job IN
-        SELECT c.ordinality::integer AS nth, s.id, s.tenant, s.limit_key, s.handler, s.due_by = {PARKED} AS is_offered,
+        SELECT c.ordinality::integer AS nth, s.id, s.limit_key, s.handler, s.due_by = {PARKED} AS is_offered,
             ARRAY[-s.priority::bigint, s.due_ms, s.seq] AS place,
             array_position(labels, '0 ' || s.limit_key COLLATE "default") AS key_gate, array_remove(ARRAY(
                 SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default")
@@ -172,7 +144,6 @@ BEGIN
             result.kept := result.kept || chosen[job.nth];
             FOREACH nth IN ARRAY job.gates LOOP
                 rooms[nth] := rooms[nth] - 1;
-                last_tenants[nth] := job.tenant;
             END LOOP;
             IF job.is_offered THEN
                 result.drawn := result.drawn || ROW(job.limit_key, job.handler)::meshwork.backlog;
@@ -182,32 +153,6 @@ BEGIN
         END IF;
     END LOOP;
     result.rooms := rooms;
-    result.last_tenants := last_tenants;
-END $$;
-
--- Notes which queues have no room left, and which tenant got the last place of a reached queue or handler limit.
-CREATE OR REPLACE FUNCTION meshwork.note_turns(
-    me meshwork.caller, level smallint, INOUT gating meshwork.gating, gates meshwork.gate[], admission meshwork.admission, demand integer
-) LANGUAGE plpgsql AS $$
-DECLARE
-    gate record;
-BEGIN
-    FOR gate IN
-        SELECT g.scope, g.name, level || ' ' || g.label AS turn, admission.rooms[g.ordinality] AS room,
-            admission.last_tenants[g.ordinality] AS tenant
-        FROM unnest(gates) WITH ORDINALITY g WHERE g.scope >= 2
-    LOOP
-        IF gate.scope = 2 AND gate.room = 0 THEN
-            gating.closed_queues := gating.closed_queues || gate.name;
-        END IF;
-        IF gate.room > demand THEN
-            gating.turns := gating.turns - gate.turn;
-        ELSIF gate.tenant IS NOT NULL AND (gate.room = 0 OR gating.turns ? gate.turn) THEN
-            gating.turns := gating.turns || jsonb_build_object(
-                gate.turn, jsonb_build_array(gate.tenant, coalesce(gating.turns -> gate.turn -> 1, to_jsonb(me.steady_ms)))
-            );
-        END IF;
-    END LOOP;
 END $$;
 
 -- Puts the jobs that hold a scarce permit first, so that they are the ones that the claim starts.
@@ -223,12 +168,10 @@ BEGIN
     );
 END $$;
 
--- Keeps those of the locked jobs `chosen` for which all their gates have room, in their order, and parks those whose
--- key has none. In `urgent_first`, the kept jobs that hold a scarce permit come first. `has_jobs` is whether the claim
--- has taken any before.
+-- Keeps those of the locked jobs `chosen` for which all their gates have room, and parks those whose key has none.
+-- The kept jobs that hold a scarce permit come first. `has_jobs` is whether the claim has taken any before.
 CREATE OR REPLACE FUNCTION meshwork.pass_gates(
-    me meshwork.caller, level smallint, has_jobs boolean, INOUT gating meshwork.gating, INOUT chosen meshwork.candidate[],
-    OUT urgent_first meshwork.candidate[]
+    me meshwork.caller, has_jobs boolean, INOUT gating meshwork.gating, INOUT chosen meshwork.candidate[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     gates meshwork.gate[];
@@ -239,7 +182,6 @@ DECLARE
     rivals meshwork.rival[] := '{}';
     admission meshwork.admission;
 BEGIN
-    urgent_first := chosen;
     SELECT array_agg(g), array_agg(g.label), array_agg(d.jobs), bool_or(d.has_offered)
     INTO gates, labels, demands, has_offered FROM (
         SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered FROM (
@@ -258,7 +200,7 @@ BEGIN
         rivals := meshwork.find_rivals(gating, gates, rooms);
     END IF;
     admission.rooms := ARRAY(SELECT u.room - u.demand FROM unnest(rooms, demands) u(room, demand));
-    IF 0 >= ANY (admission.rooms) OR has_offered OR gating.turns <> '{}' OR rivals <> '{}' THEN
+    IF 0 >= ANY (admission.rooms) OR has_offered OR rivals <> '{}' THEN
         admission := meshwork.admit_in_order(me.limit_scopes, chosen, labels, rooms, rivals);
     END IF;
     gating.rooms := gating.rooms || (SELECT jsonb_object_agg(u.label, u.room) FROM unnest(labels, admission.rooms) u(label, room));
@@ -269,8 +211,8 @@ BEGIN
     gating.drawn := gating.drawn || admission.drawn;
     gating.contested := gating.contested || admission.contested;
     gating.rivals := gating.rivals || admission.rivals;
-    IF me.limit_scopes & {LANE_LIMITS} > 0 THEN
-        gating := meshwork.note_turns(me, level, gating, gates, admission, cardinality(chosen));
+    IF me.limit_scopes & {QUEUE_LIMITS} > 0 THEN
+        gating.closed_queues := gating.closed_queues || ARRAY(SELECT g.name FROM unnest(gates) g WHERE g.scope = 2 AND gating.rooms -> g.label = '0');
     END IF;
     IF gating.is_contended AND admission.rejected IS NOT NULL AND (has_jobs OR admission.kept <> '{}') THEN
         -- A key may only be locked by another claim. Parking its jobs would park its new ones too, for as long as they
@@ -285,13 +227,12 @@ BEGIN
         END IF;
         gating.rejections := gating.rejections + 1;
     END IF;
-    chosen := admission.kept;
-    urgent_first := CASE WHEN cardinality(chosen) < 2 THEN chosen
-        ELSE meshwork.scarce_first(me.limit_scopes, chosen, meshwork.scarce_gates(gating)) END;
+    chosen := CASE WHEN cardinality(admission.kept) < 2 THEN admission.kept
+        ELSE meshwork.scarce_first(me.limit_scopes, admission.kept, meshwork.scarce_gates(gating)) END;
 END $$;
 
 -- Ends a claim. Returns the labels of the gates that its jobs may have passed, those of the scarce ones among them, and
--- what the node has to remember: 'turns', 'is_tight', and in 'gate_ms' when to claim again. `work` is the number of jobs
+-- what the node has to remember: 'key_rounds', 'is_tight', and in 'gate_ms' when to claim again. `work` is the number of jobs
 -- and tenants that explain index reads, although they were not claimed.
 CREATE OR REPLACE FUNCTION meshwork.end_gating(
     me meshwork.caller, gating meshwork.gating, most integer, OUT gates text[], OUT scarce text[], OUT memory jsonb,
@@ -312,9 +253,8 @@ BEGIN
         INTO gating.retry_ms, gating.is_tight, work FROM jsonb_each_text(gating.wakes) w;
     END IF;
     memory := jsonb_build_object(
-        'turns', CASE WHEN pg_column_size(gating.turns) > 8192 THEN '{}' ELSE gating.turns END,
         'key_rounds', CASE WHEN pg_column_size(gating.key_rounds) > 16384 THEN '{}' ELSE gating.key_rounds END,
-        'is_tight', (gating.is_tight OR gating.turns <> '{}') AND me.limit_scopes & {KEYLESS_LIMITS} > 0,
+        'is_tight', gating.is_tight AND me.limit_scopes & {KEYLESS_LIMITS} > 0,
         'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
     );
 END $$;

@@ -98,9 +98,7 @@ CREATE TYPE meshwork.gating AS (
     is_contended boolean,
     -- Maps the labels of tenants, queues and handlers to the `wake_ms` of `measure`.
     wakes jsonb,
-    -- Maps 'PRIORITY LABEL' of a reached queue or handler limit to [tenant that got the last permit, began_ms].
-    turns jsonb,
-    -- Maps 'LANE KEY' of a backlog with several tenants to [tenant that had the last turn, last tenant of the round].
+    -- Maps 'LANE PRIORITY KEY' of a backlog with several tenants to its `KeyRound`, as [served, last, turns].
     key_rounds jsonb,
     -- Whether the last claim came close to the limit of a tenant, queue or handler.
     is_tight boolean,
@@ -131,7 +129,7 @@ CREATE TYPE meshwork.gating AS (
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
 LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
-        pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'turns', '{}'), coalesce(memory -> 'key_rounds', '{}'),
+        pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'key_rounds', '{}'),
         (memory -> 'is_tight' = 'true') IS TRUE,
         '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}'
     )::meshwork.gating

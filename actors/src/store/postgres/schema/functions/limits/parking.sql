@@ -163,23 +163,31 @@ RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
     UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most)
 $$;
 
--- Finds the highest priority of a backlog, the tenant whose turn it is, and the last tenant of the round. `round` is an entry of
--- `gating.key_rounds`. `store::limits::turns` in `meshwork-protocol` is the specification.
-CREATE OR REPLACE FUNCTION meshwork.next_turn(b meshwork.backlog, round jsonb, OUT level smallint, OUT served text, OUT last text)
+-- Finds the highest priority of a backlog and the tenant whose turn it is. `round` is that priority's entry in
+-- `key_rounds`, or a new one if that is over. `store::limits::turns` in `meshwork-protocol` is the specification.
+CREATE OR REPLACE FUNCTION meshwork.next_turn(b meshwork.backlog, key_rounds jsonb, OUT round jsonb, OUT level smallint, OUT served text)
 LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     successor text;
 BEGIN
     SELECT s.priority, s.tenant INTO level, served FROM meshwork.parked_jobs(b) s ORDER BY s.priority DESC, s.tenant LIMIT 1;
+    round := key_rounds -> (b.lane || ' ' || level || ' ' || b.key);
     IF round IS NOT NULL THEN
-        SELECT s.tenant, round ->> 1 INTO successor, last FROM meshwork.parked_jobs(b) s
+        SELECT s.tenant INTO successor FROM meshwork.parked_jobs(b) s
         WHERE s.priority = level AND s.tenant > round ->> 0 AND s.tenant <= round ->> 1 ORDER BY s.tenant LIMIT 1;
         served := coalesce(successor, served);
     END IF;
     IF successor IS NULL THEN
-        SELECT s.tenant INTO last FROM meshwork.parked_jobs(b) s WHERE s.priority = level ORDER BY s.tenant DESC LIMIT 1;
+        SELECT jsonb_build_array('', s.tenant, 0) INTO round FROM meshwork.parked_jobs(b) s WHERE s.priority = level ORDER BY s.tenant DESC LIMIT 1;
     END IF;
 END $$;
+
+-- Returns what remains of a round after a turn of `tenant`. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.after_turn(round jsonb, tenant text, weight integer) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN (round -> 2)::integer + 1 < weight AND (tenant < (round ->> 1) COLLATE "C" OR round ->> 0 <> '')
+        THEN jsonb_build_array(round -> 0, round -> 1, (round -> 2)::integer + 1)
+        WHEN tenant < (round ->> 1) COLLATE "C" THEN jsonb_build_array(tenant, round -> 1, 0) END
+$$;
 
 -- Offers jobs of the backlogs that were found, as many as their keys have room for, and gives them the caller's affinity. It
 -- begins with the tenant whose turn it is, and passes over up to 256 jobs of a backlog that the claim could not take for
@@ -205,7 +213,7 @@ BEGIN
             SELECT g FROM (
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
                     SELECT DISTINCT s.tenant, s.queue
-                    FROM meshwork.next_turn(b, gating.key_rounds -> (b.lane || ' ' || b.key)) t, meshwork.in_turn(b, t.level, t.served, 257) s
+                    FROM meshwork.next_turn(b, gating.key_rounds) t, meshwork.in_turn(b, t.level, t.served, 257) s
                 ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
@@ -219,7 +227,7 @@ BEGIN
                     ELSE least(coalesce((gating.rooms ->> g.label)::integer, 0), (request ->> 'max')::integer, share)
                 END AS jobs OFFSET 0
             ) n
-            CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds -> (b.lane || ' ' || b.key)) t WHERE n.jobs > 0
+            CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds) t WHERE n.jobs > 0
         ),
         firsts AS MATERIALIZED (
             SELECT s.*, b.is_gated FROM b CROSS JOIN LATERAL (
@@ -251,8 +259,8 @@ BEGIN
         )
         SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round
         FROM firsts f GROUP BY f.handler, f.priority, f.tenant
-        UNION ALL SELECT b.lane || ' ' || b.key, NULL, NULL, NULL, CASE WHEN b.served < b.last COLLATE "C" THEN jsonb_build_array(b.served, b.last) END
-        FROM b
+        UNION ALL SELECT b.lane || ' ' || b.level || ' ' || b.key, NULL, NULL, NULL, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served))
+        FROM b WHERE b.level IS NOT NULL
     LOOP
         IF r.tenant IS NULL THEN
             gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || jsonb_build_object(r.area, r.round));

@@ -123,14 +123,13 @@ CREATE OR REPLACE FUNCTION meshwork.claim_held(
     me meshwork.caller, request jsonb, first_stamp bigint, level integer, most integer, INOUT claim meshwork.claim
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    served text := claim.cursors ->> 'resumed';
+    served text := claim.resumed;
     last text := served;
     visits_left integer := {RESUMING_VISITS_MAX};
     goes_on boolean := last IS NOT NULL;
     quota integer := 1;
     count integer := cardinality(claim.jobs);
     choice record;
-    fitting record;
 BEGIN
     WHILE count < most AND visits_left > 0 AND claim.bytes < {CLAIM_BYTES_MAX} LOOP
         last := meshwork.resuming_tenant((claim.search).lanes, level, coalesce(last, ''));
@@ -146,15 +145,13 @@ BEGIN
             visits_left := visits_left - 1;
             CONTINUE;
         END IF;
-        fitting := meshwork.within_bytes(choice.chosen, claim.bytes);
-        claim.bytes := fitting.bytes;
-        claim.has_enough := claim.has_enough OR claim.bytes >= {CLAIM_BYTES_MAX};
-        claim.jobs := claim.jobs || meshwork.claim_locked(me, first_stamp + count, fitting.chosen, (request -> 'start')::integer - count, request);
+        claim := meshwork.claim_chosen(me, request, first_stamp, choice.chosen, claim);
+        claim.held := claim.held || ARRAY(SELECT c.id FROM unnest(choice.chosen) c);
         count := cardinality(claim.jobs);
         served := last;
         goes_on := true;
     END LOOP;
-    claim.cursors := jsonb_strip_nulls(claim.cursors || jsonb_build_object('resumed', CASE WHEN visits_left = 0 THEN last ELSE served END));
+    claim.resumed := CASE WHEN visits_left = 0 THEN last ELSE served END;
 END $$;
 
 -- Claims jobs and held flows, down to the lowest priority that has resuming flows.

@@ -1,0 +1,224 @@
+//! Decides whose turn it is in the next claim, from the jobs that the earlier claims returned.
+//!
+//! A *round* gives each tenant of a priority one turn. If a claim is full before the round is over, the
+//! next claim resumes it. That claim skips the *late* tenants, whose oldest job became due after the
+//! round began. Otherwise a stream of new tenants with ascending names would keep the round from ending.
+//!
+//! A queue or handler that has reached a mesh-wide limit has a round of its own. The round of its
+//! priority would not do, because other jobs move it and every short claim ends it.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+
+use indexmap::IndexMap;
+
+use super::{ClaimDue, is_heavy};
+use crate::fair::ClaimFilter;
+use crate::id::{JobId, Tenant};
+use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::sort::OrderBy;
+use crate::store::bounds::CLAIM_MAX;
+use crate::store::jobs::affinity::ReservedRange;
+use crate::store::limits::gates::Gate;
+use crate::store::limits::rules::LimitScope;
+use crate::store::limits::turns::KeyRounds;
+
+/// One in this many claims takes a job of the lowest priority, to prevent starvation.
+pub(super) const LOWEST_EVERY: u64 = 8;
+
+/// The maximum number of unfinished rounds of priorities, and again of gates. A claim may have to send
+/// them all. Beyond it, the round that has been idle the longest starts over.
+const ROUNDS_MAX: usize = 128;
+
+/// Where the searches of a claim begin.
+#[derive(Clone, Debug, Default)]
+pub struct ClaimPlan {
+    /// The number of earlier claims.
+    pub nth: u64,
+    /// Whether the claim begins with one job of the lowest priority, if higher ones have jobs too.
+    pub takes_lowest: bool,
+    /// The unfinished rounds of priorities.
+    pub rounds: IndexMap<i16, Round>,
+    /// The unfinished rounds of gates. Within a priority, the claim serves the lanes of these gates in
+    /// this order, and then the other lanes.
+    pub gate_rounds: IndexMap<(i16, Gate), Round>,
+    /// The priority whose other lanes come first instead, because the gates have filled the last claim.
+    pub gates_last: Option<i16>,
+}
+
+/// A round among tenants that a claim has left unfinished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Round {
+    /// The tenant that was served last.
+    pub last: Tenant,
+    /// The number of jobs that remain of that tenant's turn.
+    pub left: usize,
+    /// When the round began, on the store's monotonic clock.
+    pub began_ms: u64,
+}
+
+/// What a claim has met at mesh-wide limits.
+#[derive(Clone, Debug, Default)]
+pub struct GateReport {
+    /// The gates that the claim has left without room.
+    pub scarce: Vec<Gate>,
+    /// The held flows among the claim's jobs. They have a turn order of their own.
+    pub held: HashSet<JobId>,
+}
+
+/// What a store's claims remember of each other.
+#[derive(Clone, Debug, Default)]
+pub struct ClaimPlanner {
+    /// The plans for jobs and for actors' messages, which a node claims apart.
+    pub(super) plans: [ClaimPlan; 2],
+    /// The jobs that the current claim has found to be reserved for other nodes.
+    pub(super) reserved: Vec<ReservedRange>,
+    /// The unfinished rounds at limit keys.
+    pub key_rounds: KeyRounds,
+    /// The tenant whose held flows were visited last.
+    pub resumed: Option<Tenant>,
+}
+
+impl ClaimPlanner {
+    /// Returns the plan of the next claim with this filter.
+    pub fn plan(&self, filter: &ClaimFilter) -> &ClaimPlan {
+        &self.plans[usize::from(filter.is_for_messages)]
+    }
+
+    /// Records the `jobs` of a claim, and plans the next one. Returns the reserved jobs that
+    /// [`select`](Self::select) has found.
+    pub fn end_claim(
+        &mut self,
+        request: &ClaimDue,
+        jobs: &[ClaimedJob],
+        gates: &GateReport,
+        now_ms: u64,
+    ) -> Vec<ReservedRange> {
+        let filter = &*request.except;
+        let plan = &mut self.plans[usize::from(filter.is_for_messages)];
+        let is_full = jobs.len() >= request.max.min(CLAIM_MAX) || is_heavy(jobs);
+        let stops = if is_full { plan.stops(jobs) } else { [None; 2] };
+        let skips_jobs =
+            !(filter.tenants.is_empty() && filter.kinds.is_empty() && filter.queues.is_empty());
+        plan.gates_last = None;
+        for jobs in jobs.chunk_by(|a, b| a.spec.priority == b.spec.priority) {
+            let priority = jobs[0].spec.priority;
+            let has_stopped = stops.contains(&Some(priority));
+            let mut jobs =
+                Vec::from_iter(jobs.iter().filter(|it| !gates.held.contains(&it.spec.id)));
+            let count = jobs.len();
+            plan.serve_gates(priority, &mut jobs, &gates.scarce, filter, now_ms);
+            if jobs.is_empty() {
+                plan.gates_last =
+                    plan.gates_last.or((has_stopped && count > 0).then_some(priority));
+            } else if has_stopped || skips_jobs {
+                let served = in_turn_order(&jobs, plan.rounds.get(&priority), filter);
+                // A cut turn is not continued, because the node shares its slots by time and not by jobs.
+                advance(&mut plan.rounds, priority, &served, 1, now_ms);
+            } else {
+                plan.rounds.shift_remove(&priority);
+            }
+        }
+        plan.nth += 1;
+        plan.takes_lowest = (plan.nth + 1).is_multiple_of(LOWEST_EVERY);
+        std::mem::take(&mut self.reserved)
+    }
+}
+
+impl ClaimPlan {
+    /// Returns the priorities at which a full claim may have left jobs. It has drained the higher ones.
+    fn stops(&self, jobs: &[ClaimedJob]) -> [Option<i16>; 2] {
+        let priorities = || jobs.iter().map(|job| job.spec.priority);
+        let lowest = priorities().min();
+        [lowest, priorities().filter(|it| self.takes_lowest && Some(*it) > lowest).min()]
+    }
+
+    /// Moves the rounds of the queues and handlers that `jobs` have passed, and removes those jobs. A gate
+    /// that is not `scarce` loses its round.
+    fn serve_gates(
+        &mut self,
+        priority: i16,
+        jobs: &mut Vec<&ClaimedJob>,
+        scarce: &[Gate],
+        filter: &ClaimFilter,
+        now_ms: u64,
+    ) {
+        let known = self.gate_rounds.keys().filter(|(of, _)| *of == priority);
+        let mut gates = Vec::from_iter(known.map(|(_, gate)| gate.clone()));
+        let mut new = Vec::from_iter(scarce.iter().filter(|it| it.0 >= LimitScope::Queue));
+        new.retain(|gate| !gates.contains(gate));
+        new.order_by(Ord::cmp);
+        gates.extend(new.into_iter().cloned());
+        // A served gate moves to the back, so the one that came first now comes last.
+        for gate in gates.iter().rev() {
+            let passed = jobs.iter().filter(|job| has_gate(&job.spec, gate));
+            let served = Vec::from_iter(passed.map(|job| &job.spec.tenant));
+            let Some(last) = served.last() else { continue };
+            let of = (priority, gate.clone());
+            if scarce.contains(gate) {
+                advance(&mut self.gate_rounds, of, &served, filter.weight(last), now_ms);
+            } else {
+                self.gate_rounds.shift_remove(&of);
+            }
+        }
+        jobs.retain(|job| !gates.iter().any(|gate| has_gate(&job.spec, gate)));
+    }
+}
+
+fn has_gate(job: &JobSpec, (scope, name): &Gate) -> bool {
+    scope.of(job) == Some(name)
+}
+
+/// Returns the tenants of `jobs` in the order in which they were selected after the round `before`.
+fn in_turn_order<'a>(
+    jobs: &[&'a ClaimedJob],
+    before: Option<&Round>,
+    filter: &ClaimFilter,
+) -> Vec<&'a Tenant> {
+    let tenants = jobs.iter().map(|job| &job.spec.tenant);
+    // Only jobs with a scarce permit are out of order: the store has moved them to the front.
+    if jobs.iter().all(|job| job.permit != Permit::Scarce) {
+        return tenants.collect();
+    }
+    let mut counts = HashMap::<&Tenant, usize>::new();
+    let mut turns = Vec::from_iter(tenants.map(|tenant| {
+        let count = counts.entry(tenant).or_default();
+        let has_wrapped = before.is_some_and(|round| *tenant <= round.last);
+        let round = *count / filter.weight(tenant) + usize::from(has_wrapped);
+        *count += 1;
+        (round, tenant)
+    }));
+    turns.order_by(Ord::cmp);
+    turns.into_iter().map(|(_, tenant)| tenant).collect()
+}
+
+/// Moves the round `of` past the jobs of the tenants `served`. `weight` is the length of the last
+/// tenant's turn.
+fn advance<K: Hash + Eq>(
+    rounds: &mut IndexMap<K, Round>,
+    of: K,
+    served: &[&Tenant],
+    weight: usize,
+    now_ms: u64,
+) {
+    let Some(&last) = served.last() else { return };
+    let before = rounds.shift_remove(&of);
+    let continued = before.as_ref().map_or(0, |round| {
+        served.iter().take(round.left).take_while(|it| ***it == round.last).count()
+    });
+    let since = &served[continued..];
+    let left = match &before {
+        Some(round) if since.is_empty() => round.left - continued,
+        _ => {
+            let had = since.iter().rev().take_while(|it| **it == last).count();
+            had.next_multiple_of(weight) - had
+        }
+    };
+    let goes_on =
+        |round: &Round| since.is_sorted() && since.first().is_none_or(|it| **it > round.last);
+    let began_ms = before.filter(goes_on).map_or(now_ms, |round| round.began_ms);
+    if rounds.len() >= ROUNDS_MAX {
+        rounds.shift_remove_index(0);
+    }
+    rounds.insert(of, Round { last: last.clone(), left, began_ms });
+}
