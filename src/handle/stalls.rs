@@ -12,8 +12,7 @@ use meshwork_protocol::durable::stall::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::job::encoding::Unreadable;
-use meshwork_protocol::store::{JobRow, Lookup, ReadJob, ReadWaits, StoreResult};
+use meshwork_protocol::store::{JobRow, Lookup, ReadWaits, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
@@ -181,16 +180,10 @@ async fn read_obstacles(store: &StoreHandle, calls: &[WatchedCall]) -> StoreResu
         }
         messages = messages.iter().filter_map(|call| found.next.get(call).copied()).collect();
         for (job, waits) in store.call(ReadWaits { jobs: messages }).await? {
-            found.stalls.extend(stall::unserved(job, &waits).map(|it| (job, it)));
+            found.stalls.extend(stall::of_message(job, &waits).map(|it| (job, it)));
         }
     }
     for row in store.call(Lookup { jobs: found.next.values().copied().collect() }).await? {
-        if row.last_error.as_deref().is_some_and(Unreadable::matches)
-            && !found.stalls.contains_key(&row.id)
-            && let Some(message) = store.call(ReadJob { job: row.id }).await?
-        {
-            found.stalls.extend(stall::unreadable(message.summary).map(|it| (row.id, it)));
-        }
         found.rows.insert(row.id, row);
     }
     Ok(found)

@@ -212,7 +212,10 @@ mod tests {
             run_in_thread(begun, at_most_once, None, ready(Err("no thread".into())))
         };
         let (text, pause) = ("no thread".to_owned(), Duration::from_secs(1));
-        assert_eq!(end(false).await, AttemptEnd::NotStarted { error: text.clone(), delay: pause });
+        assert_eq!(
+            end(false).await,
+            AttemptEnd::NotStarted { error: text.clone(), delay: pause, kind: None }
+        );
         assert_eq!(end(true).await, AttemptEnd::Retry { error: text, after: None });
     }
 

@@ -165,6 +165,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
                             AttemptEnd::Snoozed {
                                 reason: "other jobs of its chunk timed out".into(),
                                 delay: LEASE_EXPIRY_DELAY,
+                                kind: None,
                             }
                         }
                         true => self.call_alone(&attempt).await,
@@ -231,7 +232,11 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> HandlerRunner for ChunkRun
                 () = call => ended.await,
             };
             let reason = || "an earlier job of its serial key has not succeeded".into();
-            end.unwrap_or_else(|_| AttemptEnd::Snoozed { reason: reason(), delay: Duration::ZERO })
+            end.unwrap_or_else(|_| AttemptEnd::Snoozed {
+                reason: reason(),
+                delay: Duration::ZERO,
+                kind: None,
+            })
         })
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn leave_to_others(attempt: &Attempt, locked: &impl ToString) -> Atte
             "failed to decrypt a job's payload; leaving the job to other nodes",
         );
     }
-    AttemptEnd::NotStarted { error, delay: Locked::delay(attempt.job.token) }
+    AttemptEnd::NotStarted { error, delay: Locked::delay(attempt.job.token), kind: None }
 }
 
 /// Returns the outcome of an attempt whose arguments are still encrypted.

@@ -198,8 +198,8 @@ impl JobError {
             AttemptEnd::Retry { error, after: Some(delay) } => {
                 Self::retry_after(*delay, error.as_str())
             }
-            AttemptEnd::Snoozed { reason, delay } => Self::snooze(*delay, reason),
-            AttemptEnd::NotStarted { error, delay } => Self::not_started(*delay, error.clone()),
+            AttemptEnd::Snoozed { reason, delay, .. } => Self::snooze(*delay, reason),
+            AttemptEnd::NotStarted { error, delay, .. } => Self::not_started(*delay, error.clone()),
             AttemptEnd::Continued => Self::snooze(Duration::ZERO, CONTINUING),
             AttemptEnd::Permanent(error)
             | AttemptEnd::Halted(error)
@@ -214,8 +214,10 @@ impl JobError {
 
     pub(crate) fn into_end(self) -> AttemptEnd {
         match self.again {
-            Again::Snooze(delay) => AttemptEnd::Snoozed { reason: self.error, delay },
-            Again::NotStarted(delay) => AttemptEnd::NotStarted { error: self.error, delay },
+            Again::Snooze(delay) => AttemptEnd::Snoozed { reason: self.error, delay, kind: None },
+            Again::NotStarted(delay) => {
+                AttemptEnd::NotStarted { error: self.error, delay, kind: None }
+            }
             Again::Never => AttemptEnd::Permanent(self.error),
             _ => AttemptEnd::Retry { after: self.delay(), error: self.error },
         }

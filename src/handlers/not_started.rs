@@ -13,6 +13,6 @@ const NOT_STARTED_DELAY: Duration = Duration::from_secs(1);
 pub(crate) fn not_started(at_most_once: bool, error: String) -> AttemptEnd {
     match at_most_once {
         true => AttemptEnd::Retry { error, after: None },
-        false => AttemptEnd::NotStarted { error, delay: NOT_STARTED_DELAY },
+        false => AttemptEnd::NotStarted { error, delay: NOT_STARTED_DELAY, kind: None },
     }
 }

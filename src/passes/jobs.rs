@@ -58,10 +58,10 @@ impl From<AttemptEnd> for WorkerReply {
             AttemptEnd::Retry { error, after } => {
                 Self::Retry { error, after_ms: after.map(millis) }
             }
-            AttemptEnd::Snoozed { reason, delay } => {
+            AttemptEnd::Snoozed { reason, delay, .. } => {
                 Self::Snoozed { reason, delay_ms: millis(delay) }
             }
-            AttemptEnd::NotStarted { error, delay } => {
+            AttemptEnd::NotStarted { error, delay, .. } => {
                 Self::NotStarted { error, delay_ms: millis(delay) }
             }
             AttemptEnd::BadArguments(error) => Self::BadArguments(error),
@@ -80,10 +80,10 @@ impl From<WorkerReply> for AttemptEnd {
                 Self::Retry { error, after: after_ms.map(Duration::from_millis) }
             }
             WorkerReply::Snoozed { reason, delay_ms } => {
-                Self::Snoozed { reason, delay: Duration::from_millis(delay_ms) }
+                Self::Snoozed { reason, delay: Duration::from_millis(delay_ms), kind: None }
             }
             WorkerReply::NotStarted { error, delay_ms } => {
-                Self::NotStarted { error, delay: Duration::from_millis(delay_ms) }
+                Self::NotStarted { error, delay: Duration::from_millis(delay_ms), kind: None }
             }
             WorkerReply::Permanent(error) => Self::Permanent(error),
             WorkerReply::BadArguments(error) => Self::BadArguments(error),
@@ -371,7 +371,8 @@ mod tests {
 
     #[test]
     fn not_started_status_round_trips_through_a_worker_reply() {
-        let end = AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO };
+        let end =
+            AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO, kind: None };
         assert_eq!(AttemptEnd::from(WorkerReply::from(end.clone())), end);
     }
 

@@ -13,7 +13,8 @@ use meshwork_actors::request::enqueue::{Job, Ticket};
 use meshwork_protocol::flow::REPLAYING;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::Disposition;
-use meshwork_protocol::job::encoding::{Halted, StepBackoff};
+use meshwork_protocol::job::Postponement;
+use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::{
     JobQuery, JobStatus, JobSummary, Lookup, ReadJob, Register, Retire,
@@ -114,8 +115,8 @@ impl Drained {
         match end {
             Disposition::Succeeded(_) => self.succeeded += 1,
             Disposition::RetryAfter { error, .. } => self.retried.push(error),
-            Disposition::GivenUp { error, delay: Halted::DELAY } => self.halted.push(error),
-            Disposition::GivenUp { error, .. } if StepBackoff::matches(&error) => {
+            Disposition::GivenUp { error, delay: Halted::DELAY, .. } => self.halted.push(error),
+            Disposition::GivenUp { error, kind: Some(Postponement::StepBackoff), .. } => {
                 self.retried.push(error);
             }
             Disposition::Snoozed { reason, .. } if reason == REPLAYING => {}

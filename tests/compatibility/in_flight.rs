@@ -282,6 +282,10 @@ async fn flows_resume(it: &Resumed, kind: &str) {
         ("continued", &version, &["last"]),
     ] {
         let flow = it.flow(kind, case).await;
+        if let "sleep" | "signal" = case {
+            let waiting = it.find(|query| query.waits_for = Some(case.into())).await;
+            assert!(waiting.iter().any(|job| job.id == flow.id()), "{kind} {case}");
+        }
         it.pay(&flow).await;
         it.mesh.idle().await;
         match case {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::job::encoding::StepBackoff;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::Instant;
 
@@ -47,9 +47,9 @@ impl<'a> AttemptResult<'a> {
                 Self::Succeeded
             }
             Some(AttemptEnd::Retry { error, .. }) => Self::Failed(error),
-            Some(AttemptEnd::NotStarted { error, .. }) if StepBackoff::matches(error) => {
-                Self::Failed(error)
-            }
+            Some(AttemptEnd::NotStarted {
+                error, kind: Some(Postponement::StepBackoff), ..
+            }) => Self::Failed(error),
             Some(
                 AttemptEnd::Permanent(error)
                 | AttemptEnd::BadArguments(error)

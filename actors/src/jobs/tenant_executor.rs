@@ -28,7 +28,6 @@ use futures_util::future::AbortHandle;
 use indexmap::IndexSet;
 use meshwork_protocol::dispatch::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::id::{Generation, JobId, Owner};
-use meshwork_protocol::job::encoding::StepBackoff;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::store::fair_queue::joint_tenant;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
@@ -435,17 +434,24 @@ impl Carrier for TenantExecutor {
             Effect::Continued { job, ran } => {
                 records::continued(&self.setup.metrics, &job.spec, ran);
             }
-            Effect::Ended { job, stolen, ran, recorded, again_in, error, failed } => {
+            Effect::Ended {
+                job,
+                stolen,
+                ran,
+                recorded,
+                again_in,
+                error,
+                failed,
+                is_step_backoff,
+            } => {
                 let metrics = &self.setup.metrics;
                 // `FailedTries` has already recorded the error that began a step's backoff.
-                let is_backoff =
-                    recorded.is_none() && error.as_deref().is_some_and(StepBackoff::matches);
-                let failed = failed && !is_backoff;
+                let failed = failed && !is_step_backoff;
                 records::ended(
                     metrics,
                     &job.spec,
                     recorded.as_ref(),
-                    error.as_deref().filter(|_| !is_backoff),
+                    error.as_deref().filter(|_| !is_step_backoff),
                     failed,
                     ran,
                 );

@@ -215,7 +215,8 @@ async fn reads_by_the_id_of_a_duplicate_describe_the_original_job() {
     }
     ask(&t.store, signal(2, "a", 1)).await.unwrap();
     let failure = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
-    let snooze = Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into() };
+    let snooze =
+        Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into(), kind: None };
     for disposition in [failure, snooze] {
         let claim = claim_due(&t.store, &a, 1).await[0].claim();
         start(&t.store, &a, vec![claim]).await;

@@ -708,7 +708,16 @@ impl Executor {
         if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
             self.effects.extend(followers.drain(..).map(|(job, result, ran)| {
                 let (recorded, again_in, error) = (Some(Recorded::Succeeded(result)), None, None);
-                Effect::Ended { job, stolen: false, ran, recorded, again_in, error, failed: false }
+                Effect::Ended {
+                    job,
+                    stolen: false,
+                    ran,
+                    recorded,
+                    again_in,
+                    error,
+                    failed: false,
+                    is_step_backoff: false,
+                }
             }));
         }
         let Some(held) = self.jobs.get_mut(&serial) else { return };
@@ -859,6 +868,7 @@ impl Executor {
             _ => (Disposition::Cancelled, Duration::ZERO),
         };
         let (failed, again_in) = (disposition.is_failure(), disposition.delay());
+        let is_step_backoff = disposition.is_step_backoff();
         let (recorded, error) = disposition.into_outcome(job.attempt);
         // Report only the attempts that show whether this node is healthy. Snoozes and
         // cancellations do not. Nor do the retries of a pinned job: they all run here, so one bad
@@ -888,6 +898,7 @@ impl Executor {
             again_in,
             error,
             failed,
+            is_step_backoff,
         });
     }
 

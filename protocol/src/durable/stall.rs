@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use super::bounds::UNREADABLE_STATE_DELAY;
 use crate::id::{HandlerName, JobId, QueueName};
-use crate::job::encoding::Unreadable;
 use crate::job::encoding::phrases::ARGUMENTS_UNDECODABLE;
 use crate::job::{AttemptEnd, JobState};
+use crate::store::JobRow;
 use crate::store::inspect::waits::WaitReason;
-use crate::store::{JobRow, JobSummary};
 use crate::time::Instant;
 
 /// How often a process checks its calls that have waited for at least this long.
@@ -94,7 +93,7 @@ pub fn next_message(call: JobId, waits: &[WaitReason]) -> Option<JobId> {
 }
 
 /// Returns the stall that `message` causes if no live node can handle it.
-pub fn unserved(message: JobId, waits: &[WaitReason]) -> Option<ActorStall> {
+fn unserved(message: JobId, waits: &[WaitReason]) -> Option<ActorStall> {
     waits.iter().find_map(|wait| match wait.clone() {
         WaitReason::Handler { handler } => Some(ActorStall::UnservedHandler { message, handler }),
         WaitReason::UnservedQueue { queue } => Some(ActorStall::UnservedQueue { message, queue }),
@@ -102,12 +101,13 @@ pub fn unserved(message: JobId, waits: &[WaitReason]) -> Option<ActorStall> {
     })
 }
 
-/// Returns the stall if `message` is postponed because its actor's state is unreadable. A message
-/// that is due or running again is ignored, because its error may be out of date.
-pub fn unreadable(message: JobSummary) -> Option<ActorStall> {
-    let is_postponed = message.due_in > Some(Duration::ZERO);
-    let error = message.error.filter(|it| is_postponed && Unreadable::matches(it))?;
-    Some(ActorStall::UnreadableState { error })
+/// Returns the stall that `message` causes, if any.
+pub fn of_message(message: JobId, waits: &[WaitReason]) -> Option<ActorStall> {
+    let unreadable = waits.iter().find_map(|wait| match wait.clone() {
+        WaitReason::UnreadableState { error } => Some(ActorStall::UnreadableState { error }),
+        _ => None,
+    });
+    unserved(message, waits).or(unreadable)
 }
 
 /// Makes a message that this node cannot decode wait for a node that can, so that its actor does
@@ -115,7 +115,7 @@ pub fn unreadable(message: JobSummary) -> Option<ActorStall> {
 pub fn wait_for_reader(end: AttemptEnd) -> AttemptEnd {
     let AttemptEnd::BadArguments(error) = end else { return end };
     let error = format!("{ARGUMENTS_UNDECODABLE}{error}");
-    AttemptEnd::NotStarted { error, delay: UNREADABLE_STATE_DELAY }
+    AttemptEnd::NotStarted { error, delay: UNREADABLE_STATE_DELAY, kind: None }
 }
 
 /// Tracks for how long the job that a call waits for has been failing.

@@ -10,7 +10,8 @@ use indexmap::{IndexMap, IndexSet};
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::event_times::{Awaited, EventTimes, EventTimesQuery};
-use crate::job::encoding::Suspension;
+use crate::job::Postponement;
+use crate::job::encoding::{MailKind, Suspension};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
@@ -418,20 +419,26 @@ impl Branches {
         self.waiting().find_map(|(_, it)| it.failed_try.clone())
     }
 
-    /// Returns the reason for a suspension, and the time until the first sleep or wait ends.
-    pub(super) fn suspension(&self, now: Instant) -> Option<(String, Duration)> {
+    /// Returns the kind of a suspension, its reason, and the time until the first sleep or wait ends.
+    pub(super) fn suspension(&self, now: Instant) -> Option<(Postponement, String, Duration)> {
         let heads = self.heads();
         let delay = |it: &Branch| if it.must_poll(&heads) { Duration::ZERO } else { it.left(now) };
         let (left, name) = self.waiting().map(|(name, it)| (delay(it), name)).min()?;
-        let sources = self.waiting().flat_map(|(_, it)| &it.sources);
-        let sources: Vec<String> = sources.map(ToString::to_string).collect();
+        let sources = || self.waiting().flat_map(|(_, it)| &it.sources);
+        let kind = match sources().next().map(MailSource::kind) {
+            None => Postponement::Sleep,
+            Some(Some(MailKind::Signal)) => Postponement::Signal,
+            Some(Some(MailKind::Child | MailKind::Adopted)) => Postponement::Children,
+            Some(_) => Postponement::Replay,
+        };
+        let sources: Vec<String> = sources().map(ToString::to_string).collect();
         Some(match &sources[..] {
-            [] => (Suspension::sleeping_in(name), left),
+            [] => (kind, Suspension::sleeping_in(name), left),
             [first, others @ ..] if others.len() >= 8 => {
                 let events = format!("{first} or {} other events", others.len());
-                (Suspension::waiting_for(&events), left)
+                (kind, Suspension::waiting_for(&events), left)
             }
-            sources => (Suspension::waiting_for(&sources.join(" or ")), left),
+            sources => (kind, Suspension::waiting_for(&sources.join(" or ")), left),
         })
     }
 }
@@ -473,7 +480,7 @@ mod tests {
         let mut branches = line(true);
         assert_eq!(branches.advance(NOW), BranchAction::Idle);
         branches.remove(NOW, "z");
-        assert_eq!(branches.suspension(NOW).map(|it| it.1), Some(Duration::ZERO));
+        assert_eq!(branches.suspension(NOW).map(|it| it.2), Some(Duration::ZERO));
         assert_eq!(branches.advance(NOW), BranchAction::Release(vec!["a".into()]));
     }
 

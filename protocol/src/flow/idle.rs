@@ -6,6 +6,7 @@ use super::bounds::{RESIDENCY, RESIDENCY_PER_STEP};
 use super::branches::{Branches, OutsideAwaits};
 use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
+use crate::job::Postponement;
 use crate::time::Instant;
 
 /// The reason for the suspensions of [`FlowStop::Replay`].
@@ -70,13 +71,16 @@ impl Branches {
             // A branch could still make progress, so make the flow due again at once.
             return (at_once("waiting for a slot"), false);
         }
-        let (mut reason, delay) = self.suspension(store_now).unwrap_or_default();
+        let idle = (Postponement::Replay, String::new(), Duration::ZERO);
+        let (kind, mut reason, delay) = self.suspension(store_now).unwrap_or(idle);
         if drops_branch {
             reason += "; a branch that awaited something outside a step was dropped";
         }
         let end = match self.failed_try() {
-            Some(error) => AttemptEnd::NotStarted { error, delay },
-            None => AttemptEnd::Snoozed { reason, delay },
+            Some(error) => {
+                AttemptEnd::NotStarted { error, delay, kind: Some(Postponement::StepBackoff) }
+            }
+            None => AttemptEnd::Snoozed { reason, delay, kind: Some(kind) },
         };
         (end, drops_branch)
     }
@@ -100,5 +104,5 @@ impl FlowStop {
 }
 
 fn at_once(reason: &str) -> AttemptEnd {
-    AttemptEnd::Snoozed { reason: reason.into(), delay: Duration::ZERO }
+    AttemptEnd::Snoozed { reason: reason.into(), delay: Duration::ZERO, kind: None }
 }

@@ -627,7 +627,7 @@ impl Journal {
 
     /// Returns the reason for a suspension and its length, if the handler is in a sleep or a wait.
     pub fn suspension(&self, now: Instant) -> Option<(String, Duration)> {
-        self.branches.suspension(now)
+        self.branches.suspension(now).map(|(_, reason, delay)| (reason, delay))
     }
 
     /// Returns `true` if the deadline of the flow has passed.

@@ -42,16 +42,24 @@ impl RetryPolicy {
             AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
             AttemptEnd::Halted(error) => {
-                return Disposition::GivenUp { delay: Halted::DELAY, error: truncate_error(error) };
+                return Disposition::GivenUp {
+                    delay: Halted::DELAY,
+                    error: truncate_error(error),
+                    kind: None,
+                };
             }
             AttemptEnd::Continued => {
-                return Disposition::Snoozed { delay: Duration::ZERO, reason: CONTINUING.into() };
+                return Disposition::Snoozed {
+                    delay: Duration::ZERO,
+                    reason: CONTINUING.into(),
+                    kind: None,
+                };
             }
-            AttemptEnd::Snoozed { reason, delay } => {
-                return Disposition::Snoozed { delay, reason: truncate_error(reason) };
+            AttemptEnd::Snoozed { reason, delay, kind } => {
+                return Disposition::Snoozed { delay, reason: truncate_error(reason), kind };
             }
-            AttemptEnd::NotStarted { error, delay } => {
-                return Disposition::GivenUp { delay, error: truncate_error(error) };
+            AttemptEnd::NotStarted { error, delay, kind } => {
+                return Disposition::GivenUp { delay, error: truncate_error(error), kind };
             }
             AttemptEnd::TimedOut { limit, after } => {
                 (format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}"), after)
@@ -135,10 +143,11 @@ mod tests {
             policy.decide(&JobId::new(), 1, 2, timed_out(Some(pause))),
             Disposition::RetryAfter { delay: pause, error }
         );
-        let snoozed = AttemptEnd::Snoozed { reason: "not paid yet".into(), delay: pause };
+        let snoozed =
+            AttemptEnd::Snoozed { reason: "not paid yet".into(), delay: pause, kind: None };
         assert_eq!(
             policy.decide(&JobId::new(), 2, 2, snoozed),
-            Disposition::Snoozed { delay: pause, reason: "not paid yet".into() },
+            Disposition::Snoozed { delay: pause, reason: "not paid yet".into(), kind: None },
             "also where it would be the last"
         );
     }

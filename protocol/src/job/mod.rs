@@ -8,6 +8,7 @@ pub mod fields;
 pub mod handlers;
 pub mod metadata;
 pub mod obstacle;
+mod postponement;
 pub mod progress;
 pub mod queue;
 pub mod retries;
@@ -24,8 +25,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::envelope::Locked;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::defaults::Inherits;
-use crate::job::encoding::{FatalMistake, Halted, StepBackoff, TimerOrigin};
+use crate::job::encoding::{FatalMistake, Halted, TimerOrigin};
 use crate::job::metadata::Metadata;
+pub use crate::job::postponement::Postponement;
 pub use crate::job::retries::{HandlerRetries, RetryPolicy};
 pub use crate::job::state::JobState;
 use crate::job::trace::TraceContext;
@@ -142,7 +144,7 @@ impl JobSpec {
         if self.runs_once() {
             Disposition::Interrupted(error)
         } else {
-            Disposition::GivenUp { delay, error }
+            Disposition::GivenUp { delay, error, kind: None }
         }
     }
 }
@@ -388,7 +390,7 @@ impl ClaimedJob {
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
-            Disposition::GivenUp { delay, error }
+            Disposition::GivenUp { delay, error, .. }
                 if delay != Halted::DELAY
                     && self.spec.terms.at_most_once
                     && !Locked::matches(&error) =>
@@ -486,15 +488,19 @@ pub enum AttemptEnd {
         reason: String,
         /// The delay before the job runs again.
         delay: Duration,
+        /// Set if meshwork itself has postponed the job.
+        kind: Option<Postponement>,
     },
     /// The handler was not called because the node lacked a resource, such as a thread, or a flow
-    /// is waiting to retry a step ([`StepBackoff`]). The error is recorded, but the attempt does
+    /// is waiting to retry a step. The error is recorded, but the attempt does
     /// not count.
     NotStarted {
         /// The error message.
         error: String,
         /// The delay before the job runs again.
         delay: Duration,
+        /// Set if meshwork itself has postponed the job.
+        kind: Option<Postponement>,
     },
     /// The handler returned an error that must not be retried.
     Permanent(String),
@@ -570,6 +576,8 @@ pub enum Disposition {
         delay: Duration,
         /// The reason that the handler gave.
         reason: String,
+        /// Set if meshwork itself has postponed the job.
+        kind: Option<Postponement>,
     },
     /// The attempt was aborted through no fault of the job. It does not count, and the job will run
     /// again.
@@ -578,6 +586,8 @@ pub enum Disposition {
         delay: Duration,
         /// A description of what happened.
         error: String,
+        /// Set if meshwork itself has postponed the job.
+        kind: Option<Postponement>,
     },
     /// The job failed permanently. The value is the error message.
     Dead(String),
@@ -606,9 +616,19 @@ impl Disposition {
 
     /// Returns `true` if the handler or one of its steps has failed.
     pub fn is_failure(&self) -> bool {
+        self.is_step_backoff() || matches!(self, Self::Dead(_) | Self::RetryAfter { .. })
+    }
+
+    /// Returns `true` if a flow waits for the next try of a step.
+    pub fn is_step_backoff(&self) -> bool {
+        self.postponement() == Some(Postponement::StepBackoff)
+    }
+
+    /// Returns why meshwork itself has postponed the job, if it has.
+    pub fn postponement(&self) -> Option<Postponement> {
         match self {
-            Self::GivenUp { error, .. } => StepBackoff::matches(error),
-            other => matches!(other, Self::Dead(_) | Self::RetryAfter { .. }),
+            Self::Snoozed { kind, .. } | Self::GivenUp { kind, .. } => *kind,
+            _ => None,
         }
     }
 

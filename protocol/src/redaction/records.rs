@@ -74,7 +74,8 @@ impl<T: Redact + Clone> Redact for Arc<T> {
 impl Redact for WaitReason {
     fn redact(&mut self, redactor: &mut Redactor<'_>) {
         match self {
-            Self::Snooze { reason } => redactor.error(reason),
+            Self::Snooze { reason, is_for_event: _ } => redactor.error(reason),
+            Self::UnreadableState { error } => redactor.error(error),
             Self::Prerequisite { job: _ }
             | Self::SerialKey { job: _ }
             | Self::Debounce { job: _ }

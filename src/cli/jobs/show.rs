@@ -161,7 +161,7 @@ fn detail_text(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: 
     let due = job.due_in.filter(|due| !due.is_zero() && !has_event(waits_for));
     let due = due.map(|due| format!("due in {}", short(due)));
     let wait = waits_for.first().map(|wait| match wait {
-        WaitReason::Snooze { reason } if wait.event().is_none() => {
+        WaitReason::Snooze { reason, is_for_event: false } => {
             format!("snoozed: {}", one_line(reason))
         }
         WaitReason::Snooze { .. } => format!("waits for {}", one_line(&wait.to_string())),
@@ -375,12 +375,15 @@ mod tests {
             detail_text(&Listed { waits_for, ..listed(summary) }, 0)
         };
         let paused = WaitReason::PausedQueue { queue: "mail".parse().unwrap() };
-        let snooze = WaitReason::Snooze { reason: "not\npaid".into() };
+        let snooze = WaitReason::Snooze { reason: "not\npaid".into(), is_for_event: false };
         assert_eq!(detail(0, vec![]), "due now");
         assert_eq!(detail(0, vec![paused, snooze.clone()]), "waits for paused queue mail");
         assert_eq!(detail(60, vec![snooze]), "due in 60s, snoozed: not paid");
         for event in ["signal `paid`", "children of `ship`"] {
-            let wait = WaitReason::Snooze { reason: format!("waiting for the {event}") };
+            let wait = WaitReason::Snooze {
+                reason: format!("waiting for the {event}"),
+                is_for_event: true,
+            };
             assert_eq!(detail(365 * 86_400, vec![wait]), format!("waits for the {event}"));
         }
     }

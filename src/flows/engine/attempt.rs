@@ -67,6 +67,7 @@ async fn await_key(cx: &JobContext) -> Option<AttemptEnd> {
             AttemptEnd::Snoozed {
                 reason: AWAITING_KEY.into(),
                 delay: IsKeyUnwinding::check_delay(age),
+                kind: None,
             }
         }),
         Err(error) => Some(store_failure(cx, &format!("check the flow's unique key: {error}"))),

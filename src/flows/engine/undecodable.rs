@@ -43,7 +43,11 @@ pub(super) async fn pass_on(
     let left = time_left(store, job.claim(), what, timeout).await.unwrap_or(timeout);
     let delay = undecodable_delay(what, timeout, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
-    Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
+    Some(AttemptEnd::NotStarted {
+        error: format!("{error} ({node} {minutes} min)"),
+        delay,
+        kind: None,
+    })
 }
 
 /// Returns `true` if a rejected signal from one of these sources is followed by an unread signal

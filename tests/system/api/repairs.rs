@@ -37,7 +37,9 @@ async fn store_flows(client: &Client) {
         let disposition = match n {
             13 => Disposition::Dead("stale".into()),
             14 => Disposition::Succeeded("1".into()),
-            _ => Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() },
+            _ => {
+                Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into(), kind: None }
+            }
         };
         finish(store, vec![FinishedAttempt { claim, disposition }]).await;
     }

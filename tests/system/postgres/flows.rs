@@ -45,7 +45,7 @@ pub(super) async fn poll(store: &StoreHandle, claim: Claim, name: &str, source: 
 
 pub(super) async fn snooze(store: &StoreHandle, claim: Claim) {
     let delay = Duration::from_secs(86_400);
-    end(store, claim, Disposition::Snoozed { delay, reason: "waits".into() }).await;
+    end(store, claim, Disposition::Snoozed { delay, reason: "waits".into(), kind: None }).await;
 }
 
 async fn end(store: &StoreHandle, claim: Claim, disposition: Disposition) {

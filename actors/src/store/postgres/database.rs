@@ -14,7 +14,6 @@ use super::notices::NoticeListener;
 use super::options::PostgresOptions;
 use super::schema::MIGRATIONS;
 use super::stamps::CommitHistory;
-use super::vacuum::NextVacuum;
 
 /// A database whose schema has been checked. Clones share their state.
 #[derive(Clone)]
@@ -29,6 +28,14 @@ struct Inner {
     /// `Ok` while the connection that carries leases is open, or else the connection error.
     leases_connection: watch::Sender<StoreResult<()>>,
     state: Mutex<DatabaseState>,
+}
+
+/// When a node vacuums next.
+#[derive(Debug, Default)]
+pub(super) struct NextVacuum {
+    /// Since when every claim has kept floors.
+    pub(super) needed_since: Option<Instant>,
+    pub(super) rests_until: Option<Instant>,
 }
 
 pub(super) struct DatabaseState {

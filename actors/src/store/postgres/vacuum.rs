@@ -30,14 +30,6 @@ const CHECK: &str = "
         > clock_timestamp() - $1 * interval '1 ms') IS NOT TRUE, current_setting('server_version_num')::integer
     FROM pg_class c WHERE c.oid = 'meshwork.job_states'::regclass";
 
-/// When a node vacuums next.
-#[derive(Debug, Default)]
-pub(super) struct NextVacuum {
-    /// Since when every claim has kept floors.
-    needed_since: Option<Instant>,
-    rests_until: Option<Instant>,
-}
-
 /// Starts a vacuum in the background if one is due.
 pub(super) fn after_claim(database: &PgDatabase, has_floors: bool) {
     let (now, mut state) = (Instant::now(), database.state());

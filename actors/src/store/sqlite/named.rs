@@ -18,19 +18,20 @@ macro_rules! sql {
     (@ INTERRUPTED) => { 1 };
     (@ EXPIRED) => { 2 };
     (@ PREREQUISITE_FAILED) => { 3 };
+    // The highest `postponement` from which a flow resumes.
+    (@ REPLAY) => { 4 };
     // The bits of `due_by`.
     (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
     // Predicates for the states in `meshwork_protocol::job::encoding`. `$now_ms` is on the monotonic
-    // clock, and `$phrase` is `Unreadable::PHRASE`.
+    // clock.
     (@ {IS_HALTED($state:literal, $due_ms:literal, $now_ms:literal)}) => {
         concat!($state, " = ", sql!(@ FAILED), " AND ", sql!(@ {IS_DISTANT($due_ms, $now_ms)}))
     };
     (@ {IS_DISTANT($due_ms:literal, $now_ms:literal)}) => { concat!($due_ms, " > ", $now_ms, " + ", sql!(@ HORIZON_MS)) };
     (@ {NOT_DISTANT($due_ms:literal, $now_ms:literal)}) => { concat!($due_ms, " <= ", $now_ms, " + ", sql!(@ HORIZON_MS)) };
     (@ HORIZON_MS) => { "31536000000000" };
-    (@ {IS_UNREADABLE($error:literal, $phrase:literal)}) => { concat!("instr(", $error, ", ", $phrase, ")") };
     (@ {IS_TIMER($origin:literal)}) => { concat!($origin, " = '(timer)'") };
     (@ {IS_SIGNAL($source:literal)}) => { concat!($source, " GLOB 'signal *'") };
     (@ {NOT_SIGNAL($source:literal)}) => { concat!($source, " NOT GLOB 'signal *'") };

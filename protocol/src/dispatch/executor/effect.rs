@@ -270,6 +270,8 @@ pub enum Effect {
         error: Option<String>,
         /// Whether the handler failed. A snooze or an abort is not a failure.
         failed: bool,
+        /// Whether a flow waits for the next try of a step.
+        is_step_backoff: bool,
     },
     /// A run of a flow has succeeded, and the next one is due. [`Effect::Ended`] follows.
     Continued {

@@ -241,6 +241,7 @@ fn job_frees_its_slot_before_its_result_is_recorded() {
         recorded: Some(Recorded::Succeeded("1".into())),
         again_in: None,
         error: None,
+        is_step_backoff: false,
     };
     assert_eq!(effects(&mut executor), [ended]);
     // The second job turns out to be long.
@@ -285,6 +286,7 @@ fn failed_attempt_is_retried_according_to_the_policy_of_its_handler() {
         again_in: recorded.is_none().then_some(delay),
         recorded,
         error: Some(error.into()),
+        is_step_backoff: false,
     };
     assert_eq!(effects(&mut executor), [ended(0, 1, None, "io"), requeued(delay)]);
 
@@ -335,14 +337,14 @@ fn lease_expiry_requeues_the_job_without_using_an_attempt() {
     effects(&mut executor);
     executor.handle(at_ms(0), Input::LeaseExpired { serial: Serial(0) });
     let error = "aborted because its node's lease expired".into();
-    let again = Disposition::GivenUp { delay: Duration::from_secs(1), error };
+    let again = Disposition::GivenUp { delay: Duration::from_secs(1), error, kind: None };
     assert_eq!(effects(&mut executor), [finish(0, again), credit(3)]);
 }
 
 #[test]
 fn snoozed_job_runs_again_unless_it_is_at_most_once() {
     let (delay, reason) = (Duration::from_secs(5), "not paid yet".to_owned());
-    let later = Disposition::Snoozed { delay, reason: reason.clone() };
+    let later = Disposition::Snoozed { delay, reason: reason.clone(), kind: None };
     for (at_most_once, expected) in
         [(false, later), (true, Disposition::Interrupted(reason.clone()))]
     {
@@ -351,7 +353,7 @@ fn snoozed_job_runs_again_unless_it_is_at_most_once() {
         executor.handle(at_ms(0), run(claimed(JobSpec { terms, ..spec(0) }, 1)));
         executor.handle(at_ms(0), may_run(0));
         effects(&mut executor);
-        let end = AttemptEnd::Snoozed { reason: reason.clone(), delay };
+        let end = AttemptEnd::Snoozed { reason: reason.clone(), delay, kind: None };
         executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end });
         assert_eq!(last_request(&mut executor), finish(0, expected));
     }
@@ -359,8 +361,11 @@ fn snoozed_job_runs_again_unless_it_is_at_most_once() {
 
 #[test]
 fn continued_run_is_reported_as_finished_but_a_snooze_is_not() {
-    let snooze =
-        AttemptEnd::Snoozed { reason: crate::job::CONTINUING.into(), delay: Duration::ZERO };
+    let snooze = AttemptEnd::Snoozed {
+        reason: crate::job::CONTINUING.into(),
+        delay: Duration::ZERO,
+        kind: None,
+    };
     for (end, expected) in [(AttemptEnd::Continued, vec![7]), (snooze, vec![])] {
         let mut executor = opened(1);
         started(&mut executor, 1);
@@ -923,7 +928,7 @@ fn audit_stops_a_handler_whose_claim_is_lost_without_cancelling_its_job() {
     assert_eq!(audited(&executor, &[1]).disowned, []);
     let dropped = Input::Returned { serial: Serial(2), end: AttemptEnd::Cancelled };
     let error = "aborted because its node had lost the claim".into();
-    let given_up = finish(2, Disposition::GivenUp { delay: LEASE_EXPIRY_DELAY, error });
+    let given_up = finish(2, Disposition::GivenUp { delay: LEASE_EXPIRY_DELAY, error, kind: None });
     assert!(handle_each(&mut executor, [(3, dropped)]).contains(&given_up));
 }
 

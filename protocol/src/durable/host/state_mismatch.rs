@@ -15,7 +15,8 @@ use crate::durable::bounds::UNREADABLE_STATE_DELAY;
 use crate::durable::frame::HostFrame;
 use crate::durable::record::HANDED_OVER;
 use crate::id::NodeId;
-use crate::job::encoding::Unreadable;
+use crate::job::Postponement;
+use crate::job::encoding::phrases::STATE_UNREADABLE;
 use crate::job::queue::{HandlerQueue, queue_name};
 use crate::job::{Disposition, JobSpec, truncate_error};
 use crate::store::AttemptDetails;
@@ -67,8 +68,11 @@ impl Host {
         match (reader, actor.leader.is_some()) {
             (None, false) => self.store_turn_calls(actor),
             (None, true) => {
-                let error = truncate_error(Unreadable::error(&address, error));
-                let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error };
+                let error = truncate_error(format!(
+                    "the state of `{address}` cannot be read, so {STATE_UNREADABLE}{error}"
+                ));
+                let kind = Some(Postponement::UnreadableState);
+                let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error, kind };
                 self.effects.push_back(Effect::Event(Event::Unreadable(actor.key.clone())));
                 self.finish(actor, waits, AttemptDetails::default(), self.successor(&job));
             }
@@ -79,7 +83,7 @@ impl Host {
                 self.pass_calls(actor, &reader);
                 self.finish(
                     actor,
-                    Disposition::GivenUp { delay: Duration::ZERO, error },
+                    Disposition::GivenUp { delay: Duration::ZERO, error, kind: None },
                     AttemptDetails::default(),
                     Some(reader),
                 );

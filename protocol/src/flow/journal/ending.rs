@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Blame, DEADLINE_STEP, Fault, FlowStop, Journal};
 use crate::flow::notes::Note;
-use crate::job::encoding::StepBackoff;
+use crate::job::Postponement;
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, RetryPolicy};
 use crate::sort::OrderBy;
 
@@ -22,7 +22,7 @@ impl Journal {
         let left = Duration::from_millis(deadline_ms.saturating_sub(unix_ms));
         match (self.disposition(job, policy, end), end) {
             (_, AttemptEnd::Snoozed { delay, .. }) => *delay = left.min(*delay),
-            (_, AttemptEnd::NotStarted { error, delay }) if StepBackoff::matches(error) => {
+            (_, AttemptEnd::NotStarted { delay, kind: Some(Postponement::StepBackoff), .. }) => {
                 *delay = left.min(*delay);
             }
             (Disposition::RetryAfter { delay, .. }, AttemptEnd::Retry { after, .. }) => {

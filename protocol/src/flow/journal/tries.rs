@@ -70,7 +70,7 @@ impl Journal {
             FailureKind::Retry => AttemptEnd::Retry { error, after },
             FailureKind::Permanent => AttemptEnd::Permanent(error),
             FailureKind::Snoozed | FailureKind::NotStarted => {
-                AttemptEnd::Snoozed { reason: error, delay: after.unwrap_or_default() }
+                AttemptEnd::Snoozed { reason: error, delay: after.unwrap_or_default(), kind: None }
             }
         };
         let since_ms =
@@ -84,7 +84,7 @@ impl Journal {
                 Disposition::RetryAfter { delay, error } => {
                     (number, delay, StepBackoff::error(name, number, max, &error))
                 }
-                Disposition::Snoozed { delay, reason } => (number - 1, delay, reason),
+                Disposition::Snoozed { delay, reason, .. } => (number - 1, delay, reason),
                 dead => {
                     let failure =
                         StepFailure { message: dead.text().into(), delay_ms: None, ..failure };

@@ -3,12 +3,10 @@
 //! | type | stored in |
 //! |---|---|
 //! | [`Halted`] | a failed job's due time |
-//! | [`Suspension`] | a scheduled job's error |
-//! | [`StepBackoff`] | a failed job's error |
+//! | [`StepBackoff`] | the error of a failed try |
 //! | [`FatalMistake`] | a dead job's error |
 //! | [`TimerOrigin`] | a job's origin |
 //! | [`StandingFailure`] | the error of a dead flow |
-//! | [`Unreadable`] | the error of an actor's message |
 //! | [`MailKind`] | a mailbox entry's source |
 //!
 //! The encodings and the [`phrases`] are frozen, because existing stores contain them and nodes of
@@ -53,63 +51,30 @@ impl Halted {
     }
 }
 
-/// Why a flow is suspended. The flow is stored as a scheduled job whose error gives the reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suspension {
-    /// The flow only sleeps.
-    Sleep,
-    /// The first event that the flow waits for is a signal.
-    Signal,
-    /// The first event that the flow waits for is the completion of a step's children.
-    Children,
-}
+/// The words for why a flow is suspended. They are stored as the error of its scheduled job.
+#[derive(Clone, Copy, Debug)]
+pub struct Suspension;
 
 impl Suspension {
-    /// Every kind of suspension.
-    pub const ALL: &[Self] = &[Self::Sleep, Self::Signal, Self::Children];
-
     const WAITING_FOR: &str = "waiting for ";
 
-    /// Returns the text with which the stored reason begins.
-    pub const fn prefix(self) -> &'static str {
-        match self {
-            Self::Sleep => "sleeping in the step `",
-            Self::Signal => "waiting for the signal `",
-            Self::Children => "waiting for the children of `",
-        }
-    }
-
-    /// Decodes a job's stored state and error. Returns `None` if the job is not a suspended flow.
-    pub fn of(state: JobState, error: Option<&str>) -> Option<Self> {
-        let error = error.filter(|_| state == JobState::Scheduled)?;
-        Self::ALL.iter().copied().find(|it| error.starts_with(it.prefix()))
-    }
-
-    /// Returns `error` if it is the reason for a suspension.
-    pub fn reason(state: JobState, error: Option<&str>) -> Option<&str> {
-        Self::of(state, error).and(error)
-    }
-
-    /// Returns the signals or children that a stored `reason` names, as in ``signal `paid` ``.
+    /// Returns the signals or children that a `reason` names, as in ``signal `paid` ``.
     pub fn event(reason: &str) -> Option<&str> {
-        Self::of(JobState::Scheduled, Some(reason))?;
         reason.strip_prefix(Self::WAITING_FOR)?.strip_prefix("the ")
     }
 
     /// Returns the reason to store for a flow that sleeps in `step`.
     pub fn sleeping_in(step: &str) -> String {
-        format!("{}{step}`", Self::Sleep.prefix())
+        format!("sleeping in the step `{step}`")
     }
 
-    /// Returns the reason to store for a flow that waits for `events`. That text must begin with a
-    /// [description](MailKind::describe) of a signal or of children.
+    /// Returns the reason to store for a flow that waits for `events`.
     pub fn waiting_for(events: &str) -> String {
         format!("{}{events}", Self::WAITING_FOR)
     }
 }
 
-/// A flow that waits for the next try of a step. It is stored as a failed job whose attempt did not
-/// count.
+/// The error of a step's failed try, which names the step and the try.
 #[derive(Clone, Copy, Debug)]
 pub struct StepBackoff;
 
@@ -123,13 +88,7 @@ impl StepBackoff {
         format!("{}{step}{}{attempt}): {cause}", Self::BEFORE_NAME, Self::AFTER_NAME)
     }
 
-    /// Returns `true` if `error` describes a failed try of a step. Pass only the error of an
-    /// attempt that did not count.
-    pub fn matches(error: &str) -> bool {
-        error.starts_with(Self::BEFORE_NAME) && error.contains(Self::AFTER_NAME)
-    }
-
-    /// Returns the try that `error` describes, if it [matches](Self::matches).
+    /// Returns the try that `error` describes, if it describes one.
     pub fn failed_try(error: &str) -> Option<FailedTry> {
         let (step, rest) = error.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
         let mut numbers = rest.split_once(')')?.0.split(" of ").map(str::parse);
@@ -217,27 +176,6 @@ impl StandingFailure {
     }
 }
 
-/// An actor whose state no node can read. This condition is stored as a phrase in the error of the
-/// actor's first message.
-#[derive(Clone, Copy, Debug)]
-pub struct Unreadable;
-
-impl Unreadable {
-    /// The phrase that the error contains.
-    pub const PHRASE: &str = "cannot be read, so its messages wait for a node that can";
-
-    /// Returns the error to store for a message to the actor at `address`.
-    pub fn error(address: &str, cause: &str) -> String {
-        format!("the state of `{address}` {}: {cause}", Self::PHRASE)
-    }
-
-    /// Returns `true` if `error` means that a message is waiting for a node that can read the
-    /// actor's state.
-    pub fn matches(error: &str) -> bool {
-        error.contains(Self::PHRASE)
-    }
-}
-
 /// The kind of a mailbox entry. It is stored as the first word of the entry's source, before the
 /// name of a signal or step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -285,10 +223,9 @@ impl MailKind {
 
     /// Describes the source called `name` for people, as in ``the signal `paid` ``.
     pub fn describe(self, name: &str) -> String {
-        let event = |wait: Suspension| &wait.prefix()[Suspension::WAITING_FOR.len()..];
         let (start, name) = match self {
-            Self::Signal => (event(Suspension::Signal), name),
-            Self::Child | Self::Adopted => (event(Suspension::Children), name),
+            Self::Signal => ("the signal `", name),
+            Self::Child | Self::Adopted => ("the children of `", name),
             Self::Compensation => ("the compensation of `", name.trim_start_matches("undo ")),
         };
         format!("{start}{name}`")

@@ -20,6 +20,8 @@ pub const AS_JOB_RESULT: &str = "as a job result: ";
 pub const SINGLETON_MESSAGE_INVALID: &str = "the message for the singleton is invalid: ";
 /// Precedes the error for a singleton's reply.
 pub const ITS_REPLY_IS_INVALID: &str = "its reply is invalid: ";
+/// Ends the description of an actor whose state no node can read.
+pub const STATE_UNREADABLE: &str = "its messages wait for a node that can: ";
 /// Precedes the error from decoding a job's arguments.
 pub const ARGUMENTS_UNDECODABLE: &str = "failed to decode the arguments: ";
 /// Precedes a type's name and its deserializer's error.
@@ -61,7 +63,7 @@ pub(crate) const LEADS: [&str; 21] = [
     CANNOT_BE_DECODED_AS,
     CANNOT_BE_DECODED,
     CANNOT_BE_READ_BACK,
-    "its messages wait for a node that can: ", // The end of `Unreadable::PHRASE`.
+    STATE_UNREADABLE,
     CANNOT_ROUND_TRIP,
 ];
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::phrases::{COMMAND_LEADS, LEADS};
-use super::{FailedTry, Halted, MailKind, StepBackoff, Suspension, TimerOrigin, Unreadable};
+use super::{FailedTry, Halted, MailKind, StepBackoff, Suspension, TimerOrigin};
 use crate::job::JobState;
 use crate::store::flows::mailbox::{Arrival, MailSource};
 use crate::store::inspect::search::before_quotes;
@@ -21,20 +21,11 @@ fn halted_flow_is_failed_and_due_beyond_the_horizon() {
 }
 
 #[test]
-fn suspended_flow_is_scheduled_with_a_frozen_reason() {
+fn reason_for_a_suspension_names_its_event() {
     let wait = |kind: MailKind| Suspension::waiting_for(&MailSource(kind.encode("x")).to_string());
-    for (kind, reason, stored) in [
-        (Suspension::Sleep, Suspension::sleeping_in("x"), "sleeping in the step `x`"),
-        (Suspension::Signal, wait(MailKind::Signal), "waiting for the signal `x`"),
-        (Suspension::Children, wait(MailKind::Child), "waiting for the children of `x`"),
-    ] {
-        assert_eq!(reason, stored);
-        assert_eq!(Suspension::of(JobState::Scheduled, Some(stored)), Some(kind));
-        assert_eq!(Suspension::of(JobState::Failed, Some(stored)), None);
-        assert_eq!(Suspension::event(stored), stored.strip_prefix("waiting for the "));
-    }
-    assert_eq!(Suspension::of(JobState::Scheduled, Some("waiting for stock")), None);
-    assert_eq!(Suspension::event("waiting for the courier"), None);
+    assert_eq!(Suspension::event(&wait(MailKind::Signal)), Some("signal `x`"));
+    assert_eq!(Suspension::event(&wait(MailKind::Child)), Some("children of `x`"));
+    assert_eq!(Suspension::event(&Suspension::sleeping_in("x")), None);
 }
 
 #[test]
@@ -44,11 +35,9 @@ fn timer_origins_are_frozen() {
 }
 
 #[test]
-fn error_of_an_unreadable_actor_is_frozen_and_its_cause_is_redacted() {
+fn cause_of_an_unreadable_state_is_redacted() {
     let start = "the state of `a/k` cannot be read, so its messages wait for a node that can: ";
-    let error = Unreadable::error("a/k", "secret");
-    assert_eq!(error, format!("{start}secret"));
-    assert!(Unreadable::matches(&error));
+    let error = format!("{start}secret");
     assert_eq!(before_quotes(&error), Some(start));
 }
 

@@ -54,7 +54,7 @@ pub struct StuckCandidate {
     pub stop: Option<StuckReason>,
     /// The job's tenant and serial key.
     pub key: Option<KeyPosition>,
-    /// The job's error, if it marks an [unreadable](crate::job::encoding::Unreadable) actor.
+    /// The job's error, if the job is a message whose actor's state is unreadable.
     pub error: Option<Arc<str>>,
 }
 

@@ -8,9 +8,9 @@ use serde::{Serialize, Serializer};
 
 use super::jobs::JobSummary;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
-use crate::job::JobState;
 use crate::job::encoding::Suspension;
 use crate::job::obstacle::Obstacle;
+use crate::job::{JobState, Postponement};
 use crate::sort::IntoSorted;
 use crate::store::flows::steps::StepRecord;
 use crate::store::limits::rules::LimitScope;
@@ -71,6 +71,14 @@ pub enum WaitReason {
     Snooze {
         /// The reason that the handler gave.
         reason: String,
+        /// Whether the job is a flow that is suspended until a signal arrives or its children finish.
+        #[serde(skip)]
+        is_for_event: bool,
+    },
+    /// The job is a message, and no node has been able to read the state of its actor.
+    UnreadableState {
+        /// Why the last node could not read it.
+        error: String,
     },
     /// A mesh-wide limit is reached.
     Limit {
@@ -106,7 +114,7 @@ pub fn with_texts<S: Serializer>(waits: &[WaitReason], to: S) -> Result<S::Ok, S
 impl WaitReason {
     /// Returns the signals or children that a suspended flow waits for, as a phrase.
     pub fn event(&self) -> Option<&str> {
-        let Self::Snooze { reason } = self else { return None };
+        let Self::Snooze { reason, is_for_event: true } = self else { return None };
         Suspension::event(reason)
     }
 
@@ -155,10 +163,11 @@ impl fmt::Display for WaitReason {
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
-            Self::Snooze { reason } => match self.event() {
+            Self::Snooze { reason, .. } => match self.event() {
                 Some(event) => write!(f, "the {event}"),
                 None => write!(f, "the end of its snooze: {reason}"),
             },
+            Self::UnreadableState { .. } => write!(f, "a node that can read its actor's state"),
             Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
             Self::Node { node, obstacle } => write!(f, "a node: {node} {obstacle}"),
         }
@@ -177,12 +186,18 @@ pub struct WaitReasons {
     pub handler: Option<HandlerName>,
     pub unserved_queue: Option<QueueName>,
     pub snooze: Option<String>,
+    /// The error of a failed job that is not due yet. Once it is due, the error may be out of date.
+    pub failure: Option<String>,
+    pub postponement: Option<Postponement>,
     pub limit: Option<(LimitScope, String)>,
 }
 
 impl WaitReasons {
     /// Returns the entry for `job` in the response to [`ReadWaits`], if it has one.
     pub fn entry(self, job: JobId) -> Option<(JobId, Vec<WaitReason>)> {
+        let is_for_event =
+            self.postponement.is_some_and(|it| Postponement::FOR_EVENTS.contains(&it));
+        let is_unreadable = self.postponement == Some(Postponement::UnreadableState);
         let waits = [
             self.prerequisite.map(|job| WaitReason::Prerequisite { job }),
             self.serial_key.map(|job| WaitReason::SerialKey { job }),
@@ -190,7 +205,10 @@ impl WaitReasons {
             self.paused_queue.map(|queue| WaitReason::PausedQueue { queue }),
             self.handler.map(|handler| WaitReason::Handler { handler }),
             self.unserved_queue.map(|queue| WaitReason::UnservedQueue { queue }),
-            self.snooze.map(|reason| WaitReason::Snooze { reason }),
+            self.snooze.map(|reason| WaitReason::Snooze { reason, is_for_event }),
+            self.failure
+                .filter(|_| is_unreadable)
+                .map(|error| WaitReason::UnreadableState { error }),
             self.limit.map(|(scope, name)| WaitReason::Limit { scope, name }),
         ];
         let waits: Vec<WaitReason> = waits.into_iter().flatten().collect();

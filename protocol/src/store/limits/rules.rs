@@ -17,6 +17,9 @@ use crate::job::JobSpec;
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
+/// Identifies a gate: a limit key, tenant, queue or handler.
+pub type Gate = (LimitScope, Arc<str>);
+
 /// The largest concurrency, rate and burst of a mesh-wide limit. The store counts in microseconds,
 /// so it cannot pace more starts per second than this.
 pub const LIMIT_COUNT_MAX: u32 = 1_000_000;

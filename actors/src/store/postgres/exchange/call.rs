@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::{Claim, Disposition, JobState};
 use meshwork_protocol::store::FinishedAttempt;
 use meshwork_protocol::store::jobs::attempts::AttemptDetails;
@@ -24,7 +25,7 @@ use crate::store::postgres::rows::{millis, number, text, uuid};
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, \
-    $22, $23)";
+    $22, $23, $24)";
 
 /// The parameters of one exchange. A retry sends the same parameters.
 pub(super) struct ExchangeCall<'a> {
@@ -68,6 +69,7 @@ struct CompletionColumns<'a> {
     /// The attempts' logs, by position.
     logs: IndexMap<usize, &'a str>,
     are_interrupted: Vec<bool>,
+    postponements: Vec<Option<i16>>,
     texts: Vec<Cow<'a, str>>,
 }
 
@@ -98,6 +100,7 @@ impl<'a> CompletionColumns<'a> {
             self.logs.insert(self.states.len(), log);
         }
         self.are_interrupted.push(is_interrupted);
+        self.postponements.push(disposition.postponement().map(Postponement::number));
         self.texts.push(text(disposition.text()));
     }
 }
@@ -251,6 +254,7 @@ impl<'a> ExchangeCall<'a> {
             some(&ends.aheads_ms),
             some(&ends.runs_ms),
             some(&ends.are_interrupted),
+            some(&ends.postponements),
             some(&ends.texts),
             self.start_stamp + starts.ids.len() as i64,
             self.claim.as_deref(),

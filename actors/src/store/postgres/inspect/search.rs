@@ -14,13 +14,12 @@
 //! | `$22` | a cutoff time; jobs with a later step are excluded |
 //! | `$23`, `$24` | whether only halted flows match, and the flow version |
 //! | `$25` to `$27` | the unique key, and the key and value of metadata |
-//! | `$28`, `$29` | the reasons, one per line, and the source of a `WaitFilter` |
+//! | `$28`, `$29` | the reasons and the source of a `WaitFilter` |
 //! | `$30` to `$34` | the interval of a `During`, and its three flags |
 //! | `$35` | whether only top-level jobs match |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
-use meshwork_protocol::job::JobState;
-use meshwork_protocol::job::encoding::Suspension;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, Needle, Scanned, SearchIndex, before_quotes_pattern, preview,
 };
@@ -64,7 +63,7 @@ macro_rules! hit_columns {
             (SELECT n.id FROM meshwork.nodes n WHERE n.seq = ", failed_on!(), "),
             CASE WHEN ", $has_preview, "
                 THEN decode(replace(left(j.arguments, 200), chr(92), repeat(chr(92), 2)), 'escape') END,
-            CASE WHEN s.state = {SCHEDULED} THEN s.error END, s.progress"
+            CASE WHEN s.state = {SCHEDULED} THEN s.error END, s.progress, s.postponement"
         )
     };
 }
@@ -83,7 +82,7 @@ macro_rules! scan {
                     SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
-                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin, s.progress,
+                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key, s.is_message, j.origin, s.progress, s.postponement,
                         CASE WHEN $26 IS NOT NULL THEN j.metadata END AS metadata,
                         CASE WHEN $18 IS NOT NULL AND strpos(j.arguments, {ENVELOPE_MARKER}) > 0 THEN {ENVELOPE_MARKER}
                             WHEN $20 OR $18 IS NOT NULL THEN j.arguments END AS arguments,
@@ -111,7 +110,7 @@ macro_rules! scan {
                         AND ($25 IS NULL OR s.unique_key = $25) AND ($26 IS NULL OR s.metadata::json ->> $26 = $27)
                         AND (NOT $35 OR s.is_message IS NOT TRUE AND {NOT_TIMER(s.origin)}
                             AND NOT EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id OFFSET 0))
-                        AND ($28 IS NULL OR {IS_SUSPENDED(s, $28)})
+                        AND ($28 IS NULL OR s.state = {SCHEDULED} AND s.error IS NOT NULL AND s.postponement = ANY ($28))
                         AND ($29 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
                             AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $29) > 0 OFFSET 0))
                         AND ($30 IS NULL OR $32 AND s.state = {SUCCEEDED} AND s.finished_ms >= $30 AND s.finished_ms < $31
@@ -316,7 +315,8 @@ fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
         due_ms: u64::try_from(due_ms).unwrap_or(0),
         failed_on: row.try_get::<_, Option<&str>>(rest + 3)?.map(NodeId::new).transpose()?,
         preview: row.try_get::<_, Option<&[u8]>>(rest + 4)?.map(preview),
-        waiting: Suspension::reason(JobState::Scheduled, row.try_get(rest + 5)?).map(String::from),
+        snooze: row.try_get(rest + 5)?,
+        postponement: row.try_get::<_, Option<i16>>(rest + 7)?.and_then(Postponement::from_number),
         progress: progress(row, rest + 6)?,
     })
 }
@@ -373,12 +373,7 @@ fn query(scan: &Scan) -> Query<'static> {
         query.unique.as_deref().map(|key| text(key).into_owned()),
         query.metadata.as_ref().map(|(key, _)| text(key).into_owned()),
         query.metadata.as_ref().map(|(_, value)| text(value).into_owned()),
-        wait.as_ref().map(|it| it
-            .reasons
-            .iter()
-            .map(|it| it.prefix())
-            .collect::<Vec<_>>()
-            .join("\n")),
+        wait.as_ref().map(|it| it.reasons.iter().map(|it| it.number()).collect::<Vec<_>>()),
         wait.and_then(|it| it.source),
         during.map(|it| saturated(it.ms.start)),
         during.map(|it| saturated(it.ms.end)),

@@ -1,6 +1,6 @@
 //! Executes [`FindStuck`].
 
-use meshwork_protocol::job::encoding::Unreadable;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use tokio_postgres::Row;
 
@@ -12,7 +12,7 @@ use crate::store::postgres::rows::{RowError, job_id, millis};
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,
-        CASE WHEN {IS_UNREADABLE(s.error, $1)} THEN s.error END, s.state = {DEAD},
+        CASE WHEN s.postponement = $1 THEN s.error END, s.state = {DEAD},
         NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c))}
     FROM (
         (SELECT s.*, false AS is_behind FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
@@ -65,7 +65,7 @@ impl Read for FindStuck {
             [self.depth, self.held_max, self.failed_max].map(|it| it as i64);
         query!(
             STUCK,
-            Unreadable::PHRASE,
+            Postponement::UnreadableState.number(),
             millis(self.behind_for),
             lanes,
             depth,

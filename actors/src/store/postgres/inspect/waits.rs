@@ -1,6 +1,7 @@
 //! Reads the reasons why jobs are waiting.
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::ReadWaits;
 use meshwork_protocol::store::inspect::waits::{WaitReason, WaitReasons};
 use tokio_postgres::Row;
@@ -49,7 +50,8 @@ const WAITS: &str = "
         SELECT bool_or(meshwork.may_claim(j.queue, '{}', live.queues)) FROM meshwork.handlers h CROSS JOIN live
         JOIN meshwork.handler_sets x ON x.digest = live.handlers AND x.handler = h.seq
         WHERE h.name = j.handler AND h.queue = 'default'
-    ) THEN coalesce(j.queue, 'default') END AS unserved_queue
+    ) THEN coalesce(j.queue, 'default') END AS unserved_queue,
+    CASE WHEN s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM gating) THEN s.error END AS failure, s.postponement
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = u.id AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
@@ -80,6 +82,10 @@ impl Read for ReadWaits {
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
+                failure: row.try_get("failure")?,
+                postponement: row
+                    .try_get::<_, Option<i16>>("postponement")?
+                    .and_then(Postponement::from_number),
                 limit: row
                     .try_get::<_, Option<i32>>(6)?
                     .map(scope)

@@ -30,7 +30,7 @@ const REQUEUE: &str = "
         state = u.state, owner = NULL, started = NULL, token = s.token + 1,
         expires_ms = CASE WHEN u.begun THEN NULL ELSE s.expires_ms END,
         cause = u.cause, crashes = u.crashes, lapses = u.lapses, attempts = s.attempts - u.uncounted,
-        error = coalesce(u.error, s.error),
+        error = coalesce(u.error, s.error), postponement = CASE WHEN u.error IS NULL THEN s.postponement END,
         finished_ms = CASE WHEN u.state IN ({DEAD}, {CANCELLED}) THEN c.unix_ms END,
         due_ms = CASE WHEN u.state = {FAILED} THEN c.steady_ms + u.delay_ms ELSE s.due_ms END,
         due_by = CASE WHEN u.state = {FAILED} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,

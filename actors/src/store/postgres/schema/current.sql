@@ -156,8 +156,8 @@ CREATE TABLE meshwork.job_states (
     lapses integer NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms bigint,
-    -- Whether the job is a flow whose last attempt ended in a suspension, and that has not been restarted since.
-    was_suspended boolean,
+    -- Why meshwork has postponed the job after its last attempt: a `Postponement`. A flow resumes from the values up to 4.
+    postponement smallint,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes integer NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.
@@ -618,7 +618,7 @@ CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority D
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
-    WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
+    WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 -- The claimed and running jobs of each limit key, which hold its permits.
 CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
 

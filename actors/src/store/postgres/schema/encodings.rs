@@ -5,12 +5,11 @@
 //! expand to plain text instead of function calls, so that the planner can match them with partial
 //! indexes. No parentheses are added: use the `NOT_` form to negate a predicate.
 
-use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::encoding::Halted;
+use meshwork_protocol::job::{JobState, Postponement};
 
 use super::transitions::split_call;
 
-const SCHEDULED: u8 = JobState::Scheduled.number();
 const FAILED: u8 = JobState::Failed.number();
 const HORIZON_MS: u128 = Halted::HORIZON.as_millis();
 
@@ -26,12 +25,8 @@ pub(super) fn expand(call: &str) -> Option<String> {
         ("IS_DISTANT", [row, now_ms]) => format!("{row}.due_ms > {now_ms} + {HORIZON_MS}"),
         ("NOT_DISTANT", [row, now_ms]) => format!("{row}.due_ms <= {now_ms} + {HORIZON_MS}"),
         ("HALT_HORIZON", [now_ms]) => format!("{now_ms} + {HORIZON_MS}"),
-        // `prefixes` has one `Suspension::prefix` per line.
-        ("IS_SUSPENDED", [row, prefixes]) => format!(
-            "{row}.state = {SCHEDULED} AND {row}.error ^@ ANY (string_to_array({prefixes}, chr(10)))"
-        ),
-        // `phrase` is `Unreadable::PHRASE`.
-        ("IS_UNREADABLE", [error, phrase]) => format!("strpos({error}, {phrase}) > 0"),
+        // The highest `postponement` from which a flow resumes.
+        ("REPLAY", []) => Postponement::Replay.number().to_string(),
 
         // An actor's timer job, and the message that replaces that job when the timer fires.
         ("IS_TIMER", [origin]) => format!("{origin} = '(timer)'"),

@@ -12,11 +12,11 @@ RUNS_WITH(token):
 
 -- The job is a flow that resumes from a suspension, so its start takes no token from a rate limit.
 RESUMES:
-    (s.was_suspended AND s.error IS NULL) IS TRUE
+    (s.postponement <= {REPLAY} AND s.error IS NULL) IS TRUE
 
 -- Such a flow is queued or parked. This is the predicate of the index `resuming`.
 IS_DUE_TO_RESUME:
-    s.was_suspended AND s.error IS NULL AND (s.state + 0 = {QUEUED} OR s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {PARKED})
+    s.postponement <= {REPLAY} AND s.error IS NULL AND (s.state + 0 = {QUEUED} OR s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {PARKED})
 
 -- SQL has enqueued the job for another node after `fresh_ms`.
 IS_FRESH:
@@ -51,7 +51,7 @@ STORE_SUCCESSES:
     INSERT INTO meshwork.successes (state, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()})
     SELECT {SUCCEEDED}, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()} FROM succeeded
 
--- The other columns of a success, except for `error`, `cause`, `suspect` and `was_suspended`, which it resets.
+-- The other columns of a success, except for `error`, `cause`, `suspect` and `postponement`, which it resets.
 KEPT_COLUMNS(of):
     {of}id, {of}seq, {of}handler, {of}tenant, {of}priority, {of}queue, {of}has_key, {of}is_message, {of}inherits, {of}affinity,
     {of}due_ms, {of}due_by, {of}expires_ms, {of}expires_by, {of}token, {of}stamp, {of}started, {of}crashes, {of}lapses,
@@ -61,7 +61,7 @@ KEPT_COLUMNS(of):
 
 -- An attempt ends in any `state` but success, so that one statement can record a batch of mixed outcomes. `text` is the
 -- error, or the reason for a snooze.
-END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms):
+END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, postponement):
     state = CASE WHEN {is_retried} AND s.cancelled THEN {CANCELLED} ELSE {state} END,
     error = CASE WHEN {state} = {CANCELLED} OR {state} = {SCHEDULED} AND s.cancelled THEN s.error ELSE {text} END,
     finished_ms = CASE WHEN NOT {is_retried} OR s.cancelled THEN me.unix_ms END,
@@ -73,7 +73,7 @@ END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms):
         WHEN {state} = {FAILED} AND NOT {is_interrupted} THEN coalesce(s.failing_ms, me.steady_ms)
         WHEN {state} <> {SCHEDULED} THEN s.failing_ms
     END,
-    was_suspended = CASE WHEN {state} = {SCHEDULED} AND s.has_steps THEN meshwork.has_journal(s.id) END,
+    postponement = coalesce({postponement}, CASE WHEN {state} = {SCHEDULED} AND s.has_steps AND meshwork.has_journal(s.id) THEN {REPLAY} END),
     due_ms = CASE WHEN {is_retried} THEN meshwork.after(me.steady_ms, {delay_ms}) ELSE s.due_ms END,
     due_by = CASE WHEN {is_retried} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
     expires_ms = CASE WHEN NOT {is_retried} THEN s.expires_ms END,
@@ -97,5 +97,5 @@ HIDE:
 -- A job starts over with all its attempts, after a manual retry or as the next run of a flow. The statement also sets the
 -- state, the due time and `token`.
 START_OVER:
-    owner = NULL, started = NULL, attempts = 0, failing_ms = NULL, was_suspended = NULL, crashes = 0, lapses = 0, suspect = false,
+    owner = NULL, started = NULL, attempts = 0, failing_ms = NULL, postponement = NULL, crashes = 0, lapses = 0, suspect = false,
     error = NULL, progress = NULL, expires_by = NULL, expires_ms = NULL

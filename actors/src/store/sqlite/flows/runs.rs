@@ -33,7 +33,7 @@ const FLOW: &str = sql!("
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
     UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " MONOTONIC ", owner = NULL,
-        token = token + ?3, attempts = 0, failing_ms = NULL, was_suspended = NULL, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
+        token = token + ?3, attempts = 0, failing_ms = NULL, postponement = NULL, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
         expires_ms = NULL
     WHERE seq = ?1");
 const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE job = ?1 AND is_quiet";

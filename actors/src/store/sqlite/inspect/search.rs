@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
-use meshwork_protocol::job::encoding::Suspension;
+use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::sort::CollectOrdered;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
@@ -24,7 +24,7 @@ use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::due::is_invalid_row;
 use crate::store::sqlite::jobs::duplicates::or_holder;
-use crate::store::sqlite::jobs::lookup::{progress, state};
+use crate::store::sqlite::jobs::lookup::{postponement, progress, state};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 /// The possible values of the `due_by` column, highest first. The last value marks a parked job.
@@ -36,7 +36,7 @@ const LANE_ROWS: u64 = 8;
 macro_rules! entries {
     ($index:literal, $rest:expr) => {
         concat!(
-            "SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
+            "SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error, s.postponement
             FROM job_states s ", $index, " CROSS JOIN handlers h ON h.seq = +s.handler WHERE ", $rest
         )
     };
@@ -44,7 +44,7 @@ macro_rules! entries {
 
 pub(crate) const ACCEPTED: &str = entries!("NOT INDEXED", "s.seq < ?1 ORDER BY s.seq DESC");
 pub(crate) const TENANT_JOBS: &str = "
-    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
+    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error, s.postponement
     FROM jobs j INDEXED BY meshwork_tenant_jobs CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.tenant = ?2 AND j.tenant <> 'default' AND j.seq < ?1 ORDER BY j.seq DESC";
 pub(crate) const SET_ASIDE: &str = entries!(
@@ -106,7 +106,7 @@ const NEXT_KEYS: &str = sql!("
 /// Selects the job with a given unique key. The columns are those of `entries!`, except that the
 /// lane column holds the handler to which the unique key belongs.
 const KEYED: &str = sql!("
-    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error
+    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error, s.postponement
     FROM job_states s INDEXED BY unique_keys CROSS JOIN handlers h ON h.seq = +s.handler
     WHERE s.state IN " UNFINISHED " AND s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3");
 const AWAITS: &str = "
@@ -121,7 +121,7 @@ pub(crate) const BODY: &str = "
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
             SELECT n.id FROM attempt_errors e CROSS JOIN nodes n ON n.seq = e.node
             WHERE e.seq = s.seq ORDER BY e.token DESC LIMIT 1
-        ), j.arguments, s.unique_key, j.metadata, s.progress
+        ), j.arguments, s.unique_key, j.metadata, s.progress, s.postponement
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
 const STEPS_AFTER: &str =
@@ -171,6 +171,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
     let due_by: i32 = row.get(8)?;
     let clock = if due_by & 1 == 1 { ClockKind::Monotonic } else { ClockKind::Wall };
     let arguments = row.get_ref(17)?.as_bytes()?;
+    let is_scheduled = state(row, 4)? == JobState::Scheduled;
     Ok(Hit {
         summary: summary(tx, row)?,
         queue: name(row, 15, QueueName::new)?,
@@ -178,7 +179,8 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
         due_ms: tx.now.wall_ms(DueTime { clock, ms: unsigned(row, 9)? }),
         failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
         preview: has_preview.then(|| preview(arguments)),
-        waiting: Suspension::reason(state(row, 4)?, text(row, 12)?).map(String::from),
+        snooze: text(row, 12)?.filter(|_| is_scheduled).map(String::from),
+        postponement: postponement(row, 21)?,
         progress: progress(row, 20)?,
     })
 }
@@ -336,6 +338,7 @@ impl IndexScan<'_> {
             queue: row.get_ref(8)?.as_str()?,
             tenant,
             error: text(row, 9)?,
+            postponement: postponement(row, 10)?,
         }))
     }
 

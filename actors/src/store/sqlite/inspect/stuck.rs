@@ -1,7 +1,7 @@
 //! Executes [`FindStuck`].
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::job::encoding::Unreadable;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use rusqlite::{Params, Row};
 
@@ -10,14 +10,14 @@ use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 /// Reads the first `?2` rows of an index, and selects those that meet a condition. A job's error is
-/// returned only if it contains `?1`.
+/// returned only if its postponement is `?1`.
 macro_rules! suspects {
     ([$($rows:tt)+] $($condition:tt)+) => {
         sql!("
             SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), handler, attempts, state = " FAILED ",
-                tenant, serial_key, iif(" {IS_UNREADABLE("error", "?1")} ", error, NULL)
+                tenant, serial_key, iif(postponement = ?1, error, NULL)
             FROM (
-                SELECT seq, handler, attempts, state, due_ms, tenant, serial_key, error
+                SELECT seq, handler, attempts, state, due_ms, tenant, serial_key, error, postponement
                 FROM job_states INDEXED BY " $($rows)+ " LIMIT ?2
             ) s WHERE " $($condition)+)
     };
@@ -39,7 +39,7 @@ const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED "
     "state = " FAILED);
 const DEAD_COMPENSATIONS: &str = sql!("
     SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), s.handler, s.attempts, 0, s.tenant, s.serial_key,
-        iif(" {IS_UNREADABLE("s.error", "?1")} ", s.error, NULL)
+        iif(s.postponement = ?1, s.error, NULL)
     FROM (SELECT seq FROM meshwork_dead_undos ORDER BY seq DESC LIMIT ?2) d
     CROSS JOIN job_states s ON s.seq = d.seq WHERE s.state = " DEAD);
 
@@ -73,30 +73,33 @@ impl Operation for FindStuck {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let (text, depth, monotonic_ms) =
-            (Unreadable::PHRASE, self.depth as i64, number(tx.now.monotonic_ms));
-        let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
-        found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, monotonic_ms), false)?);
-        let dead = all(tx, DEAD_COMPENSATIONS, (text, self.compensations_max as i64), false)?;
+        let (kind, depth, monotonic_ms) = (
+            Postponement::UnreadableState.number(),
+            self.depth as i64,
+            number(tx.now.monotonic_ms),
+        );
+        let mut found = all(tx, IN_HELD, (kind, self.held_max as i64), false)?;
+        found.extend(all(tx, IN_SET_ASIDE, (kind, self.failed_max as i64, monotonic_ms), false)?);
+        let dead = all(tx, DEAD_COMPENSATIONS, (kind, self.compensations_max as i64), false)?;
         found.extend(
             dead.into_iter()
                 .map(|it| StuckCandidate { stop: Some(StuckReason::DeadCompensation), ..it }),
         );
         for lane in &self.lanes {
-            let halted = all(tx, HALTED, (text, depth, lane.id, monotonic_ms), false)?;
+            let halted = all(tx, HALTED, (kind, depth, lane.id, monotonic_ms), false)?;
             found.extend(
                 halted
                     .into_iter()
                     .map(|it| StuckCandidate { stop: Some(StuckReason::Halted), ..it }),
             );
-            found.extend(all(tx, IN_QUEUED, (text, depth, lane.id), false)?);
-            found.extend(all(tx, IN_LATER, (text, depth, lane.id, monotonic_ms), false)?);
+            found.extend(all(tx, IN_QUEUED, (kind, depth, lane.id), false)?);
+            found.extend(all(tx, IN_LATER, (kind, depth, lane.id, monotonic_ms), false)?);
             for (now_ms, is_monotonic) in [(tx.now.monotonic_ms, true), (tx.now.unix_ms, false)] {
                 let until_ms = number(now_ms) - self.behind_for.as_millis() as i64;
                 found.extend(all(
                     tx,
                     IN_BEHIND,
-                    (text, depth, lane.id, until_ms, is_monotonic),
+                    (kind, depth, lane.id, until_ms, is_monotonic),
                     true,
                 )?);
             }

@@ -8,8 +8,10 @@ use meshwork_protocol::store::limits::rules::LimitScope;
 use rusqlite::{OptionalExtension, Row};
 
 use crate::store::sqlite::columns::name;
+use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::duplicates::stored_id;
+use crate::store::sqlite::jobs::lookup::postponement;
 use crate::store::sqlite::jobs::served::serves;
 use crate::store::sqlite::limits::gates::{NAMES, names};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
@@ -38,7 +40,7 @@ pub(crate) const WAITS: &str = concat!(
         SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
         WHERE n.reaped = 0 AND"),
     serves!("n.handlers", "h.queue"),
-    sql!(") AS is_unserved
+    sql!(") AS is_unserved, iif(s.state = " FAILED " AND s.due_ms > ?2, s.error, NULL) AS failure, s.postponement
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1 AND s.state IN (" SCHEDULED ", " QUEUED ", " FAILED ")")
 );
@@ -52,6 +54,8 @@ fn waits(row: &Row<'_>) -> rusqlite::Result<WaitReasons> {
         serial_key: job(1)?,
         debounce: row.get::<_, Option<_>>("debounce")?.map(JobId::from_bytes),
         snooze: row.get(2)?,
+        failure: row.get("failure")?,
+        postponement: postponement(row, "postponement")?,
         limit: None,
         paused_queue: row.get::<_, bool>(4)?.then(|| name(row, 3, QueueName::new)).transpose()?,
         handler: row.get::<_, bool>(6)?.then(|| name(row, 5, HandlerName::new)).transpose()?,
@@ -82,7 +86,11 @@ impl Operation for ReadWaits {
         let mut found = Vec::new();
         for job in &self.jobs {
             let id = stored_id(tx, job)?;
-            let Some(waits) = read.query_row([id.as_bytes()], waits).optional()? else { continue };
+            let Some(waits) =
+                read.query_row((id.as_bytes(), number(tx.now.monotonic_ms)), waits).optional()?
+            else {
+                continue;
+            };
             let limit = read_names.query_row([id.as_bytes()], &mut limit)?;
             found.extend(WaitReasons { limit, ..waits }.entry(*job));
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Disposition;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::flows::signals::Receiver;
 use meshwork_protocol::store::jobs::attempts::{ATTEMPT_ERRORS_MAX, AttemptDetails};
 use meshwork_protocol::store::{Finish, FinishedAttempt, NoteProgress, Start, Unstart};
@@ -57,7 +58,7 @@ pub(crate) const SUCCEED: &str = concat!(
 pub(crate) const RETRY: &str = concat!(
     waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
-    failing_ms = coalesce(failing_ms, ?6), was_suspended = NULL",
+    failing_ms = coalesce(failing_ms, ?6), postponement = NULL",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -69,7 +70,7 @@ pub(crate) const REASSIGN: &str = concat!(
 pub(crate) const GIVE_UP: &str = concat!(
     waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1,
-    was_suspended = NULL",
+    postponement = ?6",
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -77,9 +78,9 @@ pub(crate) const GIVE_UP: &str = concat!(
 /// snooze.
 pub(crate) const SNOOZE: &str = concat!(
     waits!(SCHEDULED),
-    "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
+    sql!("error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
     attempts = attempts - 1, failing_ms = NULL,
-    was_suspended = EXISTS (SELECT 1 FROM meshwork_steps WHERE job = job_states.seq)",
+    postponement = coalesce(?6, (SELECT " REPLAY " FROM meshwork_steps WHERE job = job_states.seq))"),
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
@@ -217,12 +218,14 @@ impl Operation for Finish {
                     Disposition::RetryAfter { delay, error } => {
                         change(RETRY, &[error, &now_ms, &due(delay), &number(tx.now.monotonic_ms)])
                     }
-                    Disposition::Snoozed { delay, reason } => {
-                        change(SNOOZE, &[reason, &now_ms, &due(delay)])
-                    }
-                    Disposition::GivenUp { delay, error } => {
-                        change(GIVE_UP, &[error, &now_ms, &due(delay)])
-                    }
+                    Disposition::Snoozed { delay, reason, kind } => change(
+                        SNOOZE,
+                        &[reason, &now_ms, &due(delay), &kind.map(Postponement::number)],
+                    ),
+                    Disposition::GivenUp { delay, error, kind } => change(
+                        GIVE_UP,
+                        &[error, &now_ms, &due(delay), &kind.map(Postponement::number)],
+                    ),
                 }?;
                 if disposition.delay().is_some()
                     && let Some((seq, ..)) = mailbox::find(tx, &Receiver::Job { job: claim.job })?

@@ -1,11 +1,12 @@
 //! Executes the requests that look up the states and outcomes of jobs.
 
 use meshwork_protocol::id::{HandlerName, JobId, Tenant};
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{FinalCause, JobState};
 use meshwork_protocol::store::jobs::lookup::{failure, outcome};
 use meshwork_protocol::store::{JobIdentity, JobRow, Lookup, ReadIdentities};
-use rusqlite::{OptionalExtension, Row};
+use rusqlite::{OptionalExtension, Row, RowIndex};
 
 use super::duplicates::or_holder;
 use crate::store::sqlite::columns::name;
@@ -55,6 +56,13 @@ pub(crate) fn job(row: &Row<'_>) -> rusqlite::Result<JobRow> {
 /// Reads a job's progress from column `at`. Returns `None` if it is missing or malformed.
 pub(crate) fn progress(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Progress>> {
     Ok(row.get_ref(at)?.as_str_or_null()?.and_then(Progress::parse))
+}
+
+pub(crate) fn postponement(
+    row: &Row<'_>,
+    at: impl RowIndex,
+) -> rusqlite::Result<Option<Postponement>> {
+    Ok(row.get::<_, Option<i16>>(at)?.and_then(Postponement::from_number))
 }
 
 pub(crate) fn state(row: &Row<'_>, at: usize) -> rusqlite::Result<JobState> {

@@ -55,7 +55,7 @@ const REQUEUE: &str = sql!("
                 cause = " PREREQUISITE_FAILED " OR (SELECT " {IS_TIMER("j.origin")} " FROM jobs j WHERE j.seq = ?1)
             ) AS is_early)
         ),
-        owner = NULL, token = token + 1, attempts = 0, failing_ms = NULL, was_suspended = NULL, crashes = 0, lapses = 0,
+        owner = NULL, token = token + 1, attempts = 0, failing_ms = NULL, postponement = NULL, crashes = 0, lapses = 0,
         error = NULL, finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0,
         expires_ms = NULL, progress = NULL, burst = NULL
     WHERE seq = ?1");

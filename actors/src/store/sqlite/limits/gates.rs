@@ -31,12 +31,12 @@ use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
 pub(crate) const PARKED: i8 = -7;
 
 pub(crate) const HELD_NAMES: &str = sql!("
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq, s.was_suspended IS 1 AND s.error IS NULL
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq, (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL
     FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.state IN (" CLAIMED ", " RUNNING ")");
 pub(crate) const NAMES: &str = sql!("
     SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms,
-        s.was_suspended IS 1 AND s.error IS NULL
+        (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1");
 const BUCKET: &str =
@@ -83,7 +83,7 @@ macro_rules! resuming {
     ($rest:literal) => {
         concat!(
             sql!("SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler FROM job_states INDEXED BY meshwork_resuming
-            WHERE was_suspended = 1 AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND "),
+            WHERE postponement <= " REPLAY " AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND "),
             $rest
         )
     };

@@ -23,6 +23,7 @@ pub(crate) const HELD: &str = sql!("
 pub(crate) const REQUEUE: &str = "
     UPDATE job_states SET
         state = ?2, owner = NULL, token = token + 1, crashes = ?3, error = coalesce(?4, error),
+        postponement = iif(?4 IS NULL, postponement, NULL),
         finished_ms = ?5, attempts = attempts - ?6, lapses = ?7, due_ms = coalesce(?8, due_ms),
         cause = ?9, started = iif(?10, started, 0), expires_ms = iif(?10, NULL, expires_ms),
         suspect = suspect OR ?11, strikes = ?12

@@ -127,8 +127,8 @@ CREATE TABLE job_states (
     lapses INTEGER NOT NULL DEFAULT 0,
     -- The monotonic time of the first failed attempt since the last snooze or manual retry.
     failing_ms INTEGER,
-    -- 1 if the job is a flow whose last attempt ended in a suspension, and that has not been restarted since.
-    was_suspended INTEGER,
+    -- Why meshwork has postponed the job after its last attempt: a `Postponement`. A flow resumes from the values up to 4.
+    postponement INTEGER,
     -- The lease expiries whose process has not registered again. A value above `lapses` is read as `lapses`.
     strikes INTEGER NOT NULL DEFAULT 0,
     -- Whether the job is a crash suspect, which gets an exclusive run.
@@ -558,7 +558,7 @@ CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
 
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
 CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, tenant, due_ms)
-    WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
+    WHERE postponement <= 4 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 
 -- The parked jobs of each limit key and lane, in the order of claims.
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms)

@@ -7,9 +7,19 @@ ALTER TABLE job_states ADD COLUMN failing_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
 ALTER TABLE job_states ADD COLUMN named_by BLOB;
 ALTER TABLE job_states ADD COLUMN named_run INTEGER;
-ALTER TABLE job_states ADD COLUMN was_suspended INTEGER;
+ALTER TABLE job_states ADD COLUMN postponement INTEGER;
+-- Earlier versions kept this in the text of the error.
+UPDATE job_states INDEXED BY later SET postponement = CASE
+    WHEN state = 5 AND serial_key IS NOT NULL AND error GLOB 'the state of `*` cannot be read, so its messages wait for a node that can*' THEN 6
+    WHEN NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = job_states.seq) THEN NULL
+    WHEN state = 5 THEN iif(error GLOB 'the step `*` failed (attempt *', 5, NULL)
+    WHEN error GLOB 'sleeping in the step `*' THEN 1
+    WHEN error GLOB 'waiting for the signal `*' THEN 2
+    WHEN error GLOB 'waiting for the children of `*' THEN 3
+    ELSE 4
+END WHERE state IN (0, 5) AND error IS NOT NULL;
 CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, tenant, due_ms)
-    WHERE was_suspended = 1 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
+    WHERE postponement <= 4 AND error IS NULL AND (state = 1 OR state = 0 AND due_by = -7);
 ALTER TABLE handler_defaults ADD COLUMN has_failure_handler INTEGER NOT NULL DEFAULT 0;
 CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN (6, 7);
 DROP INDEX meshwork_dead_leaders;

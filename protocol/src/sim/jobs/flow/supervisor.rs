@@ -59,7 +59,11 @@ pub(super) async fn run(
 }
 
 fn store_failure() -> AttemptEnd {
-    AttemptEnd::NotStarted { error: "the store failed".into(), delay: Duration::from_millis(100) }
+    AttemptEnd::NotStarted {
+        error: "the store failed".into(),
+        delay: Duration::from_millis(100),
+        kind: None,
+    }
 }
 
 fn failed(attempt: &FlowAttempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {

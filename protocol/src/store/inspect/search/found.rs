@@ -9,6 +9,7 @@ use super::cursor::SearchCursor;
 use crate::envelope::MARKER;
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::JobState;
+use crate::job::Postponement;
 use crate::job::encoding::{FailedTry, StepBackoff};
 use crate::job::progress::Progress;
 use crate::options::EnqueueOptions;
@@ -37,8 +38,10 @@ pub struct Hit {
     pub failed_on: Option<NodeId>,
     /// See [`preview`].
     pub preview: Option<String>,
-    /// See [`Suspension`](crate::job::encoding::Suspension).
-    pub waiting: Option<String>,
+    /// The reason for the snooze of a scheduled job.
+    pub snooze: Option<String>,
+    /// Why meshwork has postponed the job after its last attempt.
+    pub postponement: Option<Postponement>,
     /// The handler's latest report.
     pub progress: Option<Progress>,
 }
@@ -135,11 +138,15 @@ impl Hit {
 impl From<Hit> for FoundJob {
     fn from(hit: Hit) -> Self {
         let is_encrypted = hit.is_encrypted();
-        let Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting, .. } = hit;
+        let Hit { summary: job, queue, readiness, due_ms, failed_on, preview, snooze, .. } = hit;
         let status = JobStatus::of(job.state, readiness);
         let halted = job.is_halted();
         let is_blocked = status == JobStatus::Scheduled && readiness == Readiness::Blocked;
-        let backs_off = matches!(status, JobStatus::Retrying | JobStatus::Due) && !halted;
+        let backs_off = matches!(status, JobStatus::Retrying | JobStatus::Due)
+            && !halted
+            && hit.postponement == Some(Postponement::StepBackoff);
+        let is_suspended =
+            hit.postponement.is_some_and(|it| Postponement::SUSPENSIONS.contains(&it));
         let failed_try =
             job.error.as_deref().filter(|_| backs_off).and_then(StepBackoff::failed_try);
         Self {
@@ -152,7 +159,7 @@ impl From<Hit> for FoundJob {
             state: job.state,
             status,
             halted,
-            waiting: waiting.filter(|_| status == JobStatus::Scheduled),
+            waiting: snooze.filter(|_| is_suspended && status == JobStatus::Scheduled),
             waits_for: Vec::new(),
             progress: None,
             attempts: job.attempts,

@@ -11,6 +11,7 @@ use super::text::Needle;
 use super::waiting::WaitFilter;
 use crate::envelope::MARKER;
 use crate::job::JobState;
+use crate::job::Postponement;
 use crate::job::encoding::Halted;
 use crate::job::metadata::Metadata;
 use crate::store::clock::StoreTime;
@@ -118,6 +119,7 @@ pub struct ScanHead<'a> {
     pub tenant: &'a str,
     /// The stored error. For a scheduled job, this is the reason for its snooze instead.
     pub error: Option<&'a str>,
+    pub postponement: Option<Postponement>,
 }
 
 /// The properties of a job that a store reads only if its [`ScanHead`] matches.
@@ -210,7 +212,10 @@ impl<'a> Scanner<'a> {
         job.seq <= scan.horizon.seq
             && (!query.halted || Halted::matches(job.state, job.due_in))
             && scan.has_status(JobStatus::of(job.state, job.readiness))
-            && self.wait.as_ref().is_none_or(|it| it.matches_reason(job.state, job.error))
+            && self
+                .wait
+                .as_ref()
+                .is_none_or(|it| it.matches_reason(job.state, job.error.and(job.postponement)))
             && query.handler.as_ref().is_none_or(|it| it.as_str() == job.handler)
             && query.queue.as_ref().is_none_or(|it| it.as_str() == job.queue)
             && query.tenant.as_ref().is_none_or(|it| it.as_str() == job.tenant)

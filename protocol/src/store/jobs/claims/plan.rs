@@ -19,8 +19,7 @@ use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::OrderBy;
 use crate::store::bounds::CLAIM_MAX;
 use crate::store::jobs::affinity::ReservedRange;
-use crate::store::limits::gates::Gate;
-use crate::store::limits::rules::LimitScope;
+use crate::store::limits::rules::{Gate, LimitScope};
 use crate::store::limits::turns::KeyRounds;
 
 /// One in this many claims takes a job of the lowest priority, to prevent starvation.

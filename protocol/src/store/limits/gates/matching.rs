@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
-use std::sync::Arc;
 
 use crate::job::{JobSpec, Permit};
 use crate::sort::OrderBy;
 use crate::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
-
-/// Identifies a gate: a limit key, tenant, queue or handler.
-pub type Gate = (LimitScope, Arc<str>);
 
 /// The limit key, tenant, queue and handler of a job, in the order of [`LimitScope::ALL`].
 #[derive(Clone, Copy, Debug)]

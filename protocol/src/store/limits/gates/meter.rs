@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::bucket::{Bucket, Tokens};
-use super::matching::{Gate, Names, Rules};
+use super::matching::{Names, Rules};
+use crate::store::limits::rules::Gate;
 use crate::store::limits::rules::{Limit, LimitScope};
 
 /// The stored data from which a gate's room is computed.

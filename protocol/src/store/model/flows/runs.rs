@@ -24,7 +24,7 @@ impl TableRow {
     fn restart(&mut self, now: StoreTime) {
         (self.state, self.due, self.owner) = (JobState::Scheduled, now.after(0), None);
         (self.attempts, self.failing_ms, self.charges) = (0, None, Charges::default());
-        (self.is_suspect, self.is_parked, self.was_suspended) = (false, false, false);
+        (self.is_suspect, self.is_parked, self.postponement) = (false, false, None);
         (self.error, self.progress, self.expires) = (None, None, None);
     }
 }

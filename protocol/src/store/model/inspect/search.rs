@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::id::{NodeId, QueueName};
 use crate::job::JobState;
-use crate::job::encoding::Suspension;
 use crate::sort::{CollectOrdered, OrderBy};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -48,7 +47,8 @@ impl TableRow {
             due_ms: now.wall_ms(self.due),
             failed_on: self.errors.last().map(|(error, _)| error.node.clone()),
             preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
-            waiting: Suspension::reason(self.state, self.error.as_deref()).map(String::from),
+            snooze: self.error.clone().filter(|_| self.state == JobState::Scheduled),
+            postponement: self.postponement,
             progress: self.progress.clone(),
         }
     }
@@ -70,6 +70,7 @@ impl TableRow {
             queue: spec.terms.queue.as_ref().map_or("default", QueueName::as_str),
             tenant: spec.tenant.as_str(),
             error: self.error.as_deref(),
+            postponement: self.postponement,
         };
         if !scanner.matches_head(&head) {
             return false;

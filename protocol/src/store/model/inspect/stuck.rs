@@ -2,7 +2,8 @@
 
 use super::census::lane_id;
 use crate::job::JobState;
-use crate::job::encoding::{Halted, Unreadable};
+use crate::job::Postponement;
+use crate::job::encoding::Halted;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
@@ -24,7 +25,11 @@ fn suspect(row: &TableRow, is_behind: bool) -> StuckCandidate {
         is_behind,
         stop: None,
         key: serial.map(|key| (row.spec.tenant.as_str().to_owned(), key.to_owned())),
-        error: row.error.as_deref().filter(|it| Unreadable::matches(it)).map(Into::into),
+        error: row
+            .error
+            .as_deref()
+            .filter(|_| row.postponement == Some(Postponement::UnreadableState))
+            .map(Into::into),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::store::model::{Apply, JobTable};
 impl JobTable {
     fn waits(
         &self,
+        now: StoreTime,
         job: &JobId,
         closed_gate: impl FnOnce(Names<'_>) -> Option<(LimitScope, String)>,
     ) -> Option<WaitReasons> {
@@ -42,6 +43,11 @@ impl JobTable {
             unserved_queue: (has_handler && !self.any_live(|set| set.runs(&row.spec)))
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
             snooze: row.error.clone().filter(|_| row.state == JobState::Scheduled),
+            failure: row
+                .error
+                .clone()
+                .filter(|_| row.state == JobState::Failed && now.until(row.due) > 0),
+            postponement: row.postponement,
             limit: match &row.spec.terms.limit {
                 Some(key) if row.is_parked => Some((LimitScope::Key, key.to_string())),
                 _ if row.state == JobState::Queued => closed_gate(Names::of(&row.spec)),
@@ -63,7 +69,7 @@ impl Apply<ReadWaits> for JobTable {
         m: &ReadWaits,
     ) -> StoreResult<Vec<(JobId, Vec<WaitReason>)>> {
         let mut closed = closed_gate(&self.gates.rules, self, now.monotonic_ms);
-        let entry = |job: &JobId| self.waits(job, |names| closed(names).ok()?)?.entry(*job);
+        let entry = |job: &JobId| self.waits(now, job, |names| closed(names).ok()?)?.entry(*job);
         Ok(m.jobs.iter().filter_map(entry).collect())
     }
 }

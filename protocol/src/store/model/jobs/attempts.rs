@@ -1,6 +1,7 @@
 //! Executes the requests that start and finish attempts, and record their progress and errors.
 
 use crate::id::JobId;
+use crate::job::Postponement;
 use crate::job::{Disposition, FinalCause, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
@@ -112,22 +113,23 @@ impl JobTable {
                 row.failing_ms.get_or_insert(now.monotonic_ms);
                 row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
-                row.was_suspended = false;
+                row.postponement = None;
                 row.expires = None;
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
-            Disposition::GivenUp { delay, error } => {
+            Disposition::GivenUp { delay, error, kind } => {
                 row.fail(now, error, run);
                 row.wait(now, JobState::Failed);
-                row.was_suspended = false;
+                row.postponement = *kind;
                 row.expires = None;
                 row.attempts -= 1;
                 row.is_suspect = false;
                 row.due = now.after(micros(*delay).div_ceil(1_000));
             }
-            Disposition::Snoozed { delay, reason } => {
-                (row.failing_ms, row.was_suspended) = (None, !row.steps.is_empty());
+            Disposition::Snoozed { delay, reason, kind } => {
+                let replay = (!row.steps.is_empty()).then_some(Postponement::Replay);
+                (row.failing_ms, row.postponement) = (None, kind.or(replay));
                 row.wait(now, JobState::Scheduled);
                 if !row.is_cancelled {
                     row.error = Some(reason.clone());

@@ -130,7 +130,7 @@ impl JobTable {
             is_parked,
             replaced_by: None,
             failing_ms: None,
-            was_suspended: false,
+            postponement: None,
             first_arguments: None,
             named_by: job.spec.terms.named_by.as_deref().copied(),
             charges: Charges::default(),

@@ -76,7 +76,7 @@ impl JobTable {
             row.due = if is_early { row.due } else { now.after(0) };
             row.owner = None;
             row.token = row.token.next();
-            (row.attempts, row.failing_ms, row.was_suspended) = (0, None, false);
+            (row.attempts, row.failing_ms, row.postponement) = (0, None, None);
             row.charges = Charges::default();
             row.is_suspect = false;
             row.error = None;

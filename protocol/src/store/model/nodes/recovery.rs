@@ -37,6 +37,7 @@ impl JobTable {
                 reaped.add(row.spec.id, &orphaned);
                 if let Some(error) = &orphaned.error {
                     row.fail(now, error, None);
+                    row.postponement = None;
                 }
                 if orphaned.state.is_final() {
                     row.finished_ms = now.unix_ms;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::mailbox::MailEntries;
 use super::steps::StepList;
 use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
+use crate::job::Postponement;
 use crate::job::progress::Progress;
 use crate::job::{ClaimedJob, FinalCause, JobSpec, JobState, Permit};
 use crate::store::clock::{DueTime, StoreTime};
@@ -46,9 +47,7 @@ pub(crate) struct TableRow {
     pub(crate) attempts: u32,
     /// The monotonic time of the first failed attempt since the last snooze or manual retry.
     pub(crate) failing_ms: Option<u64>,
-    /// Whether the job is a flow whose last attempt ended in a suspension, and that has not been
-    /// restarted since.
-    pub(crate) was_suspended: bool,
+    pub(crate) postponement: Option<Postponement>,
     /// The sequence number of the job's start, which orders running jobs.
     pub(crate) started: u64,
     /// The wall-clock time of the latest start.
@@ -144,7 +143,7 @@ impl TableRow {
 
     /// Returns `true` if the job's next or current attempt resumes a suspended flow, and is no retry.
     pub(crate) fn resumes(&self) -> bool {
-        self.was_suspended && self.error.is_none()
+        self.postponement.is_some_and(Postponement::resumes) && self.error.is_none()
     }
 
     /// Returns `true` if the job is a queued or parked flow that [resumes](Self::resumes).

@@ -5,7 +5,7 @@ use meshwork_protocol::durable::bounds::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY
 use meshwork_protocol::durable::inspect::*;
 use meshwork_protocol::durable::{Holder, message_of_timer};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::encoding::Unreadable;
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::{Disposition, JobSpec};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::store::actors::state::{State, StateKey};
@@ -225,7 +225,8 @@ pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_
     fail(&t, 3).await;
     assert_eq!(census(&t).await.attention, []);
 
-    let (delay, error) = (UNREADABLE_STATE_DELAY, Unreadable::error("a/k", "why"));
+    let (delay, error) = (UNREADABLE_STATE_DELAY, "the state of `a/k` cannot be read".to_owned());
+    let kind = Some(Postponement::UnreadableState);
     let expected = format!(
         "No node can read the state of at least 1 actor of type a. Deploy a release that can, or \
          replace the state; see docs/runbook/jobs.md#unreadable-actor. In tenant default, {error}"
@@ -236,7 +237,7 @@ pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_
             found.attention.iter().map(|it| (it.actor.as_deref(), &it.message)).collect();
         assert_eq!((found.unreadable_actors, items), (1, vec![(Some("a"), &expected)]), "{place}");
     };
-    finish(&t.store, vec![ended(1, Disposition::GivenUp { delay, error })]).await;
+    finish(&t.store, vec![ended(1, Disposition::GivenUp { delay, error, kind })]).await;
     check("in its backoff").await;
     t.clock.advance(delay);
     check("overdue").await;

@@ -113,7 +113,11 @@ pub(super) async fn running_a_job_early_ends_its_sleep_but_respects_paused_queue
     let value = StepValue::SleepMs(HOUR_MS);
     ask(&t.store, SaveStep::new(claim(1, 1), "nap", value)).await.unwrap();
     let delay = Duration::from_millis(HOUR_MS);
-    finish(&t.store, vec![ended(1, Disposition::Snoozed { delay, reason: "nap".into() })]).await;
+    finish(
+        &t.store,
+        vec![ended(1, Disposition::Snoozed { delay, reason: "nap".into(), kind: None })],
+    )
+    .await;
     let (target, limit) = (LimitTarget::key("k"), Some(Limit::new().concurrency(1)));
     ask(&t.store, SetLimit { target, limit, is_default: false }).await.unwrap();
     set_paused(&t, "mail", true).await;
@@ -151,7 +155,7 @@ pub(super) async fn running_flows_early_in_bulk_ends_only_one_sleep_of_each_flow
         start(&t.store, &a, vec![claim]).await;
         let step = SaveStep::new(claim, name, StepValue::SleepMs(ms));
         assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
-        let disposition = Disposition::Snoozed { delay, reason: name.into() };
+        let disposition = Disposition::Snoozed { delay, reason: name.into(), kind: None };
         finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await;
     };
     add(&t, &a, [spec(0)]).await;
@@ -364,8 +368,11 @@ pub(super) async fn bulk_actions_find_jobs_that_were_stored_while_the_clock_was_
         start(&t.store, &a, vec![claim(n, 1)]).await;
         let (value, delay) = (StepValue::SleepMs(HOUR_MS), Duration::from_millis(HOUR_MS));
         ask(&t.store, SaveStep::new(claim(n, 1), "nap", value)).await.unwrap();
-        finish(&t.store, vec![ended(n, Disposition::Snoozed { delay, reason: "nap".into() })])
-            .await;
+        finish(
+            &t.store,
+            vec![ended(n, Disposition::Snoozed { delay, reason: "nap".into(), kind: None })],
+        )
+        .await;
         add_run(&t, &a, [(spec(n + 1), Disposition::Dead("no".into()))]).await;
         t.clock.shift_wall_clock(-error_ms);
         jobs.extend([n, n + 1]);

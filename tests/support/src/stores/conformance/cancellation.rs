@@ -71,7 +71,7 @@ pub(super) async fn cancelled_running_job_is_never_requeued(t: Subject) {
     cancel(&t, [1, 2, 3, 4, 6]).await;
     let (delay, error) = (Duration::ZERO, String::new());
     let again = Disposition::RetryAfter { delay, error: error.clone() };
-    let ended = [(1, again), (2, Disposition::GivenUp { delay, error })];
+    let ended = [(1, again), (2, Disposition::GivenUp { delay, error, kind: None })];
     let ended = ended.map(|(n, disposition)| FinishedAttempt { claim: claim(n, 1), disposition });
     assert_eq!(finish(&t.store, ended.into()).await, [true, true]);
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(3, 1)], due_for: None };

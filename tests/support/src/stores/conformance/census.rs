@@ -65,7 +65,7 @@ pub(super) async fn a_census_counts_each_status_of_each_queue(t: Subject) {
         ended(3, Disposition::Cancelled),
         ended(4, retry(SECOND)),
         ended(5, retry(60 * SECOND)),
-        ended(6, Disposition::Snoozed { delay: 60 * SECOND, reason: "later".into() }),
+        ended(6, Disposition::Snoozed { delay: 60 * SECOND, reason: "later".into(), kind: None }),
     ];
     finish(&t.store, ends).await;
     let due = |n, due| JobSpec { due, ..spec(n) };

@@ -80,7 +80,7 @@ pub(super) async fn crash_counts_against_a_job_only_if_the_job_ran_alone(t: Subj
     start(&t.store, &c, claims.clone()).await;
     let (delay, error) = (Duration::ZERO, String::new());
     let failed = Disposition::RetryAfter { delay, error: error.clone() };
-    let given_up = Disposition::GivenUp { delay, error };
+    let given_up = Disposition::GivenUp { delay, error, kind: None };
     let ended = claims.into_iter().zip([failed, given_up]);
     let ended = ended.map(|(claim, disposition)| FinishedAttempt { claim, disposition }).collect();
     assert_eq!(finish(&t.store, ended).await, [true, true]);
@@ -247,7 +247,7 @@ pub(super) async fn attempt_aborted_through_no_fault_of_the_job_is_not_counted(t
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let (delay, error) = (Duration::from_secs(1), "it lapsed".to_owned());
-    let disposition = Disposition::GivenUp { delay, error };
+    let disposition = Disposition::GivenUp { delay, error, kind: None };
     assert_eq!(
         finish(&t.store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await,
         [true]

@@ -154,7 +154,9 @@ pub(super) async fn newer_debounced_job_replaces_one_that_awaits_a_retry_or_is_s
     edit(&t, &a, [2], Some(10)).await;
     assert_eq!(due_in(&t).await, Some(Duration::from_millis(10)), "a whole quiet period");
     // The newer jobs may also arrive before the attempt ends.
-    for (n, disposition) in [(2, retry), (4, Disposition::Snoozed { delay, reason: "r".into() })] {
+    for (n, disposition) in
+        [(2, retry), (4, Disposition::Snoozed { delay, reason: "r".into(), kind: None })]
+    {
         wait(&t, 10);
         let claim = run(&t, &a, n).await;
         edit(&t, &a, [n + 1, n + 2], None).await;
@@ -377,7 +379,7 @@ pub(super) async fn debounced_job_does_not_inherit_the_stored_steps_of_the_job_i
     let step = || SaveStep::new(claim, "s", StepValue::Result("1".into()));
     assert_eq!(ask(&t.store, step()).await, Ok(Saved::Stored));
     let delay = Duration::from_secs(3_600);
-    end(&t, claim, Disposition::Snoozed { delay, reason: "r".into() }).await;
+    end(&t, claim, Disposition::Snoozed { delay, reason: "r".into(), kind: None }).await;
     edit(&t, &a, [2], None).await;
     assert_eq!(
         ask(&t.store, SaveStep { name: "late".into(), ..step() }).await,

@@ -51,7 +51,8 @@ pub(super) async fn tie(
 }
 
 pub(super) async fn snooze(t: &Subject, claim: Claim) {
-    let disposition = Disposition::Snoozed { delay: 1_000_000 * MS, reason: "waits".into() };
+    let disposition =
+        Disposition::Snoozed { delay: 1_000_000 * MS, reason: "waits".into(), kind: None };
     assert_eq!(finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await, [true]);
 }
 

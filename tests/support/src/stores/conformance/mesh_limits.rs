@@ -287,9 +287,10 @@ pub(super) async fn rate_limit_counts_the_start_and_retries_of_a_flow_but_not_it
     t: Subject,
 ) {
     let [a] = register(&t.store, ["a"]).await;
-    let snoozed = || Disposition::Snoozed { delay: Duration::ZERO, reason: "sleeps".into() };
+    let snoozed =
+        || Disposition::Snoozed { delay: Duration::ZERO, reason: "sleeps".into(), kind: None };
     let failed = || Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
-    let backoff = || Disposition::GivenUp { delay: Duration::ZERO, error: "no".into() };
+    let backoff = || Disposition::GivenUp { delay: Duration::ZERO, error: "no".into(), kind: None };
     let dead = || Disposition::Dead("no".into());
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(8, 3_600 * SECOND))).await;
@@ -321,7 +322,8 @@ async fn suspend(t: &Subject, flows: &[ClaimedJob]) {
         let name = format!("after {}", flow.token.0);
         let step = SaveStep::new(flow.claim(), &name, StepValue::Result("0".into()));
         assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
-        let disposition = Disposition::Snoozed { delay: SECOND, reason: "sleeps".into() };
+        let disposition =
+            Disposition::Snoozed { delay: SECOND, reason: "sleeps".into(), kind: None };
         let ended = FinishedAttempt { claim: flow.claim(), disposition };
         assert_eq!(finish(&t.store, vec![ended]).await, [true]);
     }

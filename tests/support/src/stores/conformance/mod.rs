@@ -371,6 +371,7 @@ cases! {
         search_finds_jobs_by_the_time_range_in_which_an_event_occurred,
         a_search_finds_flows_by_version,
         halted_flows_are_found_and_resumed,
+        text_of_an_error_does_not_decide_why_a_job_waits,
         search_text_is_literal_and_ignores_case,
         paging_through_a_search_returns_every_match_exactly_once,
         job_that_moves_during_a_search_is_listed_once,

@@ -231,7 +231,7 @@ pub(super) async fn job_record_includes_recent_attempt_errors(t: Subject) {
         let (delay, error) = (Duration::ZERO, format!("no {n}"));
         let disposition = if n == attempts {
             // This attempt is not counted, but its error is still recorded as attempt 12.
-            Disposition::GivenUp { delay, error }
+            Disposition::GivenUp { delay, error, kind: None }
         } else {
             Disposition::RetryAfter { delay, error }
         };

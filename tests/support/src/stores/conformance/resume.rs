@@ -214,7 +214,8 @@ pub(super) async fn running_a_failed_flow_now_ends_its_backoffs_but_not_its_slee
     for (name, value) in [("backoff", backoff), ("sleep", StepValue::SleepMs(5_000))] {
         ask(&t.store, SaveStep::new(claim(1, 1), name, value)).await.unwrap();
     }
-    let disposition = Disposition::GivenUp { delay: Duration::from_secs(5), error: "busy".into() };
+    let disposition =
+        Disposition::GivenUp { delay: Duration::from_secs(5), error: "busy".into(), kind: None };
     ask(&t.store, Finish::new(vec![FinishedAttempt { claim: claim(1, 1), disposition }]))
         .await
         .unwrap();

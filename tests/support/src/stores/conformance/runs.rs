@@ -265,7 +265,7 @@ pub(super) async fn running_a_flow_early_ends_only_its_earliest_sleeps(t: Subjec
     for (name, ms) in [("over", 0), ("late", 900), ("next", 50), ("also", 50)] {
         ask(&t.store, SaveStep::new(claim(1, 1), name, StepValue::SleepMs(ms))).await.unwrap();
     }
-    let halt = Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() };
+    let halt = Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into(), kind: None };
     finish(&t.store, vec![ended(1, halt)]).await;
     let run_now = |only_halted| ask(&t.store, RunNow { jobs: vec![id(1)], only_halted });
     assert_eq!(run_now(true).await, Ok(vec![id(1)]));
@@ -339,7 +339,11 @@ pub(super) async fn signal_wakes_a_failed_flow_unless_it_is_halted(t: Subject) {
         if n <= 2 {
             ask(&t.store, signal(n, "a", 1)).await.unwrap();
         }
-        finish(&t.store, vec![ended(n, Disposition::GivenUp { delay, error: "503".into() })]).await;
+        finish(
+            &t.store,
+            vec![ended(n, Disposition::GivenUp { delay, error: "503".into(), kind: None })],
+        )
+        .await;
     }
     assert_eq!(run(&t, &a).await, [id(1)]);
     for n in 3..=4 {

@@ -29,8 +29,8 @@ pub(super) async fn claim_reports_the_time_since_the_first_failure_of_a_series(t
     let a = begin(&t, [JobSpec { max_attempts: 9, ..spec(1) }]).await;
     let (delay, error) = (Duration::ZERO, String::from("down"));
     let failed = Disposition::RetryAfter { delay, error: error.clone() };
-    let given_up = Disposition::GivenUp { delay, error: error.clone() };
-    let snoozed = Disposition::Snoozed { delay, reason: error };
+    let given_up = Disposition::GivenUp { delay, error: error.clone(), kind: None };
+    let snoozed = Disposition::Snoozed { delay, reason: error, kind: None };
     let mut current = claim(1, 1);
     for (disposition, hours) in
         [(&given_up, 0), (&failed, 1), (&given_up, 2), (&failed, 3), (&snoozed, 0), (&failed, 1)]

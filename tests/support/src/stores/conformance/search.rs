@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
 use meshwork_protocol::store::flows::runs::Continue;
@@ -128,7 +129,8 @@ async fn scans_within(
 pub(super) async fn search_lists_each_job_under_exactly_one_status(t: Subject) {
     use JobStatus::*;
     let [a] = register(&t.store, ["a"]).await;
-    let snooze = Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into() };
+    let snooze =
+        Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into(), kind: None };
     let success = Disposition::Succeeded("1".into());
     let ends = [backoff(10), backoff(9_000), snooze, success, Disposition::Dead("no".into())];
     add_run(&t, &a, (1..).map(spec).zip(ends)).await;
@@ -360,12 +362,47 @@ pub(super) async fn job_options_list_remaining_prerequisites_in_their_original_o
 }
 
 pub(super) fn halt() -> Disposition {
-    Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() }
+    Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into(), kind: None }
+}
+
+pub(super) async fn text_of_an_error_does_not_decide_why_a_job_waits(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let delay = Duration::from_secs(9);
+    let snooze =
+        |kind| Disposition::Snoozed { delay, reason: "waiting for the signal `x`".into(), kind };
+    let error = "the step `x` failed (attempt 1 of 2): the state of `a/k` cannot be read, so its messages \
+        wait for a node that can: why";
+    let give_up = |kind| Disposition::GivenUp { delay, error: error.into(), kind };
+    let ends = [
+        snooze(None),
+        snooze(Some(Postponement::Signal)),
+        give_up(None),
+        give_up(Some(Postponement::StepBackoff)),
+        give_up(Some(Postponement::UnreadableState)),
+    ];
+    add_run(&t, &a, (1..).map(spec).zip(ends)).await;
+    finds(&t, &query(|it| it.waits_for = Some("any".into())), &[2]).await;
+    let jobs: Vec<_> = (1..=5).map(id).collect();
+    let found = t.admin().describe(Describe::Jobs(jobs.clone())).await.unwrap();
+    let kinds =
+        Vec::from_iter(found.iter().map(|it| (it.waiting.is_some(), it.failed_try.is_some())));
+    assert_eq!(
+        kinds,
+        [(false, false), (true, false), (false, false), (false, true), (false, false)]
+    );
+    let waits = ask(&t.store, ReadWaits { jobs }).await.unwrap();
+    let waits = Vec::from_iter(waits.iter().map(|(job, waits)| (*job, waits[0].to_string())));
+    let expected = [
+        (1, "the end of its snooze: waiting for the signal `x`"),
+        (2, "the signal `x`"),
+        (5, "a node that can read its actor's state"),
+    ];
+    assert_eq!(waits, expected.map(|(n, text)| (id(n), text.to_owned())));
 }
 
 pub(super) async fn halted_flows_are_found_and_resumed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let snooze = Disposition::Snoozed { delay: Halted::DELAY, reason: "never".into() };
+    let snooze = Disposition::Snoozed { delay: Halted::DELAY, reason: "never".into(), kind: None };
     let ends = [halt(), backoff(60_000), snooze, Disposition::Dead("no".into()), halt(), halt()];
     add_run(&t, &a, (1..).map(spec).zip(ends)).await;
     let (admin, halted) = (t.admin(), query(|it| it.halted = true));

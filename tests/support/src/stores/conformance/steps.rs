@@ -64,7 +64,8 @@ pub(super) async fn claims_and_transfers_report_whether_a_job_has_steps(t: Subje
     insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     save(&t, claim(1, 1), "a", "1").await;
-    let snoozed = |n| ended(n, Disposition::Snoozed { delay: Duration::ZERO, reason: "".into() });
+    let snoozed =
+        |n| ended(n, Disposition::Snoozed { delay: Duration::ZERO, reason: "".into(), kind: None });
     finish(&t.store, vec![snoozed(1), snoozed(2)]).await;
     let mut jobs = claim_due(&t.store, &a, 9).await;
     jobs.sort_by_key(|job| job.spec.id);

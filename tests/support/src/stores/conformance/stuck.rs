@@ -48,7 +48,7 @@ pub(super) async fn census_finds_a_job_that_keeps_failing_among_many_delayed_job
             let (delay, error) = (Duration::from_secs(seconds), "why".to_owned());
             let disposition = match urgency {
                 Urgency::Warning => Disposition::RetryAfter { delay, error },
-                _ => Disposition::GivenUp { delay, error },
+                _ => Disposition::GivenUp { delay, error, kind: None },
             };
             finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await;
         }

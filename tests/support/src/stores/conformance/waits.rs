@@ -55,7 +55,8 @@ pub(super) async fn a_snoozed_job_is_scheduled_and_has_no_error(t: Subject) {
     start(&t.store, &a, (1..=3).map(|n| claim(n, 1)).collect()).await;
     cancel(&t, [3]).await;
     let delay = Duration::from_millis(9);
-    let snoozed = |n| ended(n, Disposition::Snoozed { delay, reason: "not paid".into() });
+    let snoozed =
+        |n| ended(n, Disposition::Snoozed { delay, reason: "not paid".into(), kind: None });
     assert_eq!(finish(&t.store, (1..=3).map(snoozed).collect()).await, [true; 3]);
     let assert_clean = async |n, state| {
         let job = ask(&t.store, ReadJob { job: id(n) }).await.unwrap().unwrap();
@@ -66,7 +67,10 @@ pub(super) async fn a_snoozed_job_is_scheduled_and_has_no_error(t: Subject) {
     };
     assert_clean(1, JobState::Scheduled).await;
     assert_clean(3, JobState::Cancelled).await;
-    assert_eq!(waits(&t, 1).await, [WaitReason::Snooze { reason: "not paid".into() }]);
+    assert_eq!(
+        waits(&t, 1).await,
+        [WaitReason::Snooze { reason: "not paid".into(), is_for_event: false }]
+    );
     assert_eq!(ask(&t.store, CountJobs).await.unwrap().of(JobState::Failed), 0);
     assert_eq!((claim_due(&t.store, &a, 9).await, due_in(&t).await), (vec![], Some(delay)));
     cancel(&t, [2]).await;

@@ -100,7 +100,8 @@ pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
 fn job_step() -> BoxedStrategy<Step> {
     let finished = select(vec![JobState::Succeeded, JobState::Dead, JobState::Cancelled]);
     let halt = |claim| {
-        let disposition = Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() };
+        let disposition =
+            Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into(), kind: None };
         FinishedAttempt { claim, disposition }
     };
     prop_oneof![

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{JobId, Owner, Tenant};
+use meshwork_protocol::job::Postponement;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::store::jobs::defaults::{HandlerDefaults, Inherits};
@@ -157,6 +158,9 @@ pub(super) fn some_states() -> impl Strategy<Value = Vec<JobState>> {
 }
 
 pub(super) fn some_end() -> impl Strategy<Value = Disposition> {
+    let kind = |numbers: std::ops::Range<i16>| {
+        prop_oneof![Just(None), numbers.prop_map(Postponement::from_number)]
+    };
     prop_oneof![
         1 => Just(Disposition::Succeeded("1".into())),
         1 => Just(Disposition::Dead("no".into())),
@@ -166,11 +170,13 @@ pub(super) fn some_end() -> impl Strategy<Value = Disposition> {
             delay: Duration::from_millis(ms),
             error: "io".into()
         }),
-        1 => (0_u64..10).prop_map(|ms| Disposition::GivenUp {
+        1 => (0_u64..10, kind(5..7)).prop_map(|(ms, kind)| Disposition::GivenUp {
+            kind,
             delay: Duration::from_millis(ms),
             error: "lapsed".into()
         }),
-        2 => (0_u64..10).prop_map(|ms| Disposition::Snoozed {
+        2 => (0_u64..10, kind(1..4)).prop_map(|(ms, kind)| Disposition::Snoozed {
+            kind,
             delay: Duration::from_millis(ms),
             reason: "later".into()
         }),

@@ -225,7 +225,11 @@ pub(super) fn flow_step() -> impl Strategy<Value = Step> {
     let (a, few) = (|| owner("a", 1), || prop_oneof![3 => 0_u64..2, 1 => 0..JOBS]);
     let sources = subsequence(vec!["signal a", "signal b", "children x", "children y"], 1..4);
     let ties = select(vec![ChildKind::Attached, ChildKind::Detached, ChildKind::Undo]);
-    let snooze = Disposition::Snoozed { delay: Duration::from_millis(30), reason: "waits".into() };
+    let snooze = Disposition::Snoozed {
+        delay: Duration::from_millis(30),
+        reason: "waits".into(),
+        kind: None,
+    };
     prop_oneof![
         3 => step().prop_filter("a tied job has a new id", |step| !matches!(step, Step::Insert(_))),
         2 => (0_u64..2).prop_map(move |n| {

@@ -113,7 +113,7 @@ CREATE OR REPLACE FUNCTION meshwork.exchange(
     start_stamp bigint, start_ids uuid[], start_tokens bigint[],
     -- For `finish_jobs`.
     end_ids uuid[], end_tokens bigint[], end_states smallint[], end_delays_ms bigint[], end_aheads_ms bigint[],
-    end_runs_ms bigint[], end_interrupted boolean[], end_texts text[],
+    end_runs_ms bigint[], end_interrupted boolean[], end_postponements smallint[], end_texts text[],
     -- For `claim_jobs`.
     claim_stamp bigint, request text, memory text,
     OUT is_live boolean,
@@ -162,8 +162,8 @@ BEGIN
     END IF;
     IF end_ids IS NOT NULL THEN
         step := meshwork.finish_jobs(
-            me, is_repeat, end_ids, end_tokens, end_states, end_delays_ms, end_aheads_ms, end_runs_ms, end_interrupted, end_texts,
-            lists -> 'logs'
+            me, is_repeat, end_ids, end_tokens, end_states, end_delays_ms, end_aheads_ms, end_runs_ms, end_interrupted, end_postponements,
+            end_texts, lists -> 'logs'
         );
         ended := step.done;
         IF cardinality(step.followed) = 1 AND num_nonnulls(lists, unsettled) = 0 AND request IS NOT NULL AND me.is_live

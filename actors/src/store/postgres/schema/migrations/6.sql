@@ -5,7 +5,7 @@ ALTER TABLE meshwork.job_states DROP COLUMN needs_4, DROP COLUMN is_declared;
 ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
-    ADD COLUMN was_suspended boolean;
+    ADD COLUMN postponement smallint;
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 
@@ -48,6 +48,17 @@ BEGIN
     EXECUTE format('ALTER TABLE meshwork.job_states ALTER COLUMN seq RESTART WITH %s', next_seq);
 END $$;
 
+-- Earlier versions kept this in the text of the error.
+UPDATE meshwork.job_states s SET postponement = CASE
+    WHEN state = 5 AND serial_key IS NOT NULL AND error LIKE 'the state of `%` cannot be read, so its messages wait for a node that can%' THEN 6
+    WHEN NOT EXISTS (SELECT FROM meshwork.steps w WHERE w.job = s.id) THEN NULL
+    WHEN state = 5 THEN CASE WHEN error LIKE 'the step `%` failed (attempt %' THEN 5 END
+    WHEN error LIKE 'sleeping in the step `%' THEN 1
+    WHEN error LIKE 'waiting for the signal `%' THEN 2
+    WHEN error LIKE 'waiting for the children of `%' THEN 3
+    ELSE 4
+END WHERE state IN (0, 5) AND error IS NOT NULL AND (has_steps OR serial_key IS NOT NULL);
+
 DROP INDEX meshwork.due_of, meshwork.due, meshwork.later, meshwork.held, meshwork.cancelling, meshwork.expiring, meshwork.unique_keys,
     meshwork.serial_keys, meshwork.inheriting, meshwork.set_aside, meshwork.parked, meshwork.held_by_key;
 ALTER TABLE meshwork.successes RESET (fillfactor);
@@ -69,5 +80,5 @@ CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
-    WHERE was_suspended AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
+    WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};

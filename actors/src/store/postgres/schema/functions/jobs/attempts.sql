@@ -58,7 +58,7 @@ END $$;
 -- No claim is listed twice. `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
-    aheads_ms bigint[], runs_ms bigint[], are_interrupted boolean[], texts text[], logs jsonb,
+    aheads_ms bigint[], runs_ms bigint[], are_interrupted boolean[], postponements smallint[], texts text[], logs jsonb,
     OUT done bigint[], OUT followed uuid[], OUT is_awaited boolean
 ) LANGUAGE plpgsql AS $$
 BEGIN
@@ -88,7 +88,7 @@ BEGIN
     END IF;
     IF {SUCCEEDED} <> ANY (states) THEN
         WITH changed AS (
-            UPDATE ONLY meshwork.job_states s SET {END_ATTEMPT(e.state, e.is_retried, are_interrupted[u.nth], u.text, delays_ms[u.nth])}
+            UPDATE ONLY meshwork.job_states s SET {END_ATTEMPT(e.state, e.is_retried, are_interrupted[u.nth], u.text, delays_ms[u.nth], postponements[u.nth])}
             FROM unnest(texts) WITH ORDINALITY u(text, nth),
                 LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
             WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND e.state <> {SUCCEEDED} AND {RUNS_WITH(tokens[u.nth])}
