@@ -50,12 +50,16 @@ const OTHERS: &str = "
         SELECT md5(n::text)::uuid, 'other', '1', 'default', 0, 1, false, 'a', 0 FROM generate_series(1, 20000) n;
     INSERT INTO meshwork.job_states (
         id, due_ms, token, affinity, handler, priority, state, due_by, tenant, expires_by, expires_ms,
-        unique_of, unique_key, serial_key, finished_ms
+        unique_of, unique_key, serial_key
     )
-        SELECT md5(n::text)::uuid, n, 1, 1, h.seq, 0, CASE n % 2 WHEN 0 THEN 1 ELSE 4 END, 1, 'default',
-            1, 9000000000000, 'other', n, n, CASE n % 2 WHEN 1 THEN n END
-        FROM generate_series(1, 20000) n, meshwork.handlers h WHERE h.name = 'other';
-    SELECT meshwork.move_successes(ARRAY(SELECT id FROM meshwork.job_states));
+        SELECT md5(n::text)::uuid, n, 1, 1, h.seq, 0, 1, 1, 'default', 1, 9000000000000, 'other', n, n
+        FROM generate_series(2, 20000, 2) n, meshwork.handlers h WHERE h.name = 'other';
+    INSERT INTO meshwork.successes (
+        id, seq, due_ms, token, affinity, handler, priority, state, due_by, tenant, unique_of, unique_key, serial_key, finished_ms
+    )
+        SELECT md5(n::text)::uuid, nextval(pg_get_serial_sequence('meshwork.job_states', 'seq')), n, 1, 1, h.seq, 0, 4, 1, 'default',
+            'other', n, n, n
+        FROM generate_series(1, 20000, 2) n, meshwork.handlers h WHERE h.name = 'other';
     INSERT INTO meshwork.prerequisites (job, nth, other, must_succeed, is_noted, has_ended)
         SELECT md5(n::text)::uuid, 0, md5((n + 1)::text)::uuid, true, true, true FROM generate_series(1, 20000) n;
     SET LOCAL session_replication_role = replica;

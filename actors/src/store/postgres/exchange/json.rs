@@ -403,9 +403,9 @@ pub(super) struct ClaimRow<'a> {
     pub(super) searches_below_floors: bool,
 }
 
-/// A [`Round`]: the name at which the search begins, when the round began, and the jobs that are left of
-/// the turn of a tenant with that name.
-type RoundRow = (String, u64, usize);
+/// A [`Round`]: the name at which the search begins, when the round began, the jobs that are left of
+/// the turn of a tenant with that name, and the round's id.
+type RoundRow = (String, u64, usize, u64);
 
 /// The rounds of one priority.
 #[derive(Default, Serialize)]
@@ -423,10 +423,10 @@ impl<'a> ClaimRow<'a> {
     pub(super) fn follow(&mut self, planner: &ClaimPlanner) {
         let plan = planner.plan(self.filter);
         (self.nth, self.takes_lowest) = (plan.nth, plan.takes_lowest);
-        let encode = |Round { last, left, began_ms }: &Round| {
+        let encode = |Round { id, last, left, began_ms }: &Round| {
             // The counterpart of `name_after`.
             let from = if *left > 0 { last.to_string() } else { format!("{last}\u{1}") };
-            (from, *began_ms, *left)
+            (from, *began_ms, *left, *id)
         };
         for (priority, round) in &plan.rounds {
             self.rounds.entry(*priority).or_default().of_all = Some(encode(round));

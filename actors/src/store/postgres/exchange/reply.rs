@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meshwork_protocol::dispatch::notice::Notice;
-use meshwork_protocol::id::{FencingToken, JobId, NodeId, Owner, QueueName};
+use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
-use meshwork_protocol::store::jobs::claims::GateReport;
+use meshwork_protocol::store::jobs::claims::ClaimReport;
 use meshwork_protocol::store::limits::gates::Gate;
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
@@ -39,8 +39,7 @@ pub(super) struct ExchangeReply {
     ended: ChangedPositions,
     claimed: Vec<ClaimedJob>,
     permits: GateLabels,
-    /// The held flows among the claimed jobs.
-    held: HashSet<JobId>,
+    report: ClaimReport,
     /// The claimed jobs whose rows cannot be decoded, with the reasons.
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
@@ -125,6 +124,11 @@ impl ExchangeReply {
         let labels = |column| list::<String>(row, column).map(HashSet::from_iter);
         let permits = GateLabels { gates: labels("gates")?, scarce: labels("scarce")? };
         permits.assign(&mut claimed);
+        let report = ClaimReport {
+            scarce: permits.scarce.iter().filter_map(|it| gate(it)).collect(),
+            held: list(row, "held")?.into_iter().map(job_id).collect(),
+            completed: list(row, "completed")?.into_iter().map(i64::cast_unsigned).collect(),
+        };
         let mut taken = HashMap::new();
         let jobs = list::<Option<&[u8]>>(row, "taken_jobs")?;
         let tokens = list::<i64>(row, "taken_tokens")?.into_iter().zip(jobs);
@@ -160,7 +164,7 @@ impl ExchangeReply {
             ended: ChangedPositions::new(row, "ended")?,
             claimed,
             permits,
-            held: list(row, "held")?.into_iter().map(job_id).collect(),
+            report,
             unreadable,
             others,
             left: distinct(left),
@@ -214,10 +218,8 @@ impl ExchangeReply {
                 ExchangeRequest::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
-                    let scarce = self.permits.scarce.iter().filter_map(|it| gate(it)).collect();
-                    let gates = GateReport { scarce, held: std::mem::take(&mut self.held) };
                     if self.is_live {
-                        state.planner.end_claim(&asked.request.0, &jobs, &gates, self.now_ms);
+                        state.planner.end_claim(&asked.request.0, &jobs, &self.report, self.now_ms);
                     }
                     // Remember one job, to detect later whether this commit was lost. A timer is
                     // unsuitable, because its actor deletes it.

@@ -7,7 +7,7 @@ use meshwork_protocol::store::ClaimDue;
 use meshwork_protocol::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 use meshwork_protocol::store::jobs::affinity::Claimed;
-use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim, GateReport};
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, ClaimReport, FinishAndClaim};
 use rusqlite::Params;
 
 use super::due::{is_invalid_row, select, set_aside};
@@ -85,18 +85,18 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<OperationResul
     };
     expire(tx)?;
     promote(tx, set)?;
-    let (claimed, gates) = if let Some(rules) = tx.limits() {
+    let (claimed, report) = if let Some(rules) = tx.limits() {
         claim_gated(tx, &rules, request, (owner, set))?
     } else {
         let seqs = select(tx, request, (owner, set), &BTreeSet::new())?;
         (
             Claimed { jobs: claim(tx, seqs, owner, request)?, ..Claimed::default() },
-            GateReport::default(),
+            ClaimReport::default(),
         )
     };
     // The planner is in memory, so it advances even if the transaction fails.
     let mut planner = tx.planner.borrow_mut();
-    let left = planner.end_claim(request, &claimed.jobs, &gates, tx.now.monotonic_ms);
+    let left = planner.end_claim(request, &claimed.jobs, &report, tx.now.monotonic_ms);
     Ok(Ok(Claimed { left, ..claimed }))
 }
 

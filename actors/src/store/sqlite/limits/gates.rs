@@ -8,7 +8,7 @@ use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::jobs::affinity::Claimed;
-use meshwork_protocol::store::jobs::claims::{DueJob, GateReport};
+use meshwork_protocol::store::jobs::claims::{ClaimReport, DueJob};
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
@@ -177,7 +177,7 @@ pub(crate) fn claim_gated(
     rules: &Rules,
     request: &ClaimDue,
     (owner, set): (i64, i64),
-) -> rusqlite::Result<(Claimed, GateReport)> {
+) -> rusqlite::Result<(Claimed, ClaimReport)> {
     let now_us = number(tx.now.monotonic_ms.saturating_mul(1_000));
     if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
         let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;

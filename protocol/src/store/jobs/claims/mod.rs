@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 pub(crate) use self::due::InMemory;
 pub use self::due::{AffinityFilter, DueJob, DueJobs, DueSet};
-pub use self::plan::{ClaimPlan, ClaimPlanner, GateReport, Round};
+pub use self::plan::{ClaimPlan, ClaimPlanner, ClaimReport, Round};
 use super::affinity::Claimed;
 use super::attempts::Finish;
 use crate::fair::ClaimFilter;

@@ -48,6 +48,8 @@ pub struct ClaimPlan {
 /// A round among tenants that a claim has left unfinished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
+    /// Identifies the round in a [`ClaimReport`].
+    pub id: u64,
     /// The tenant that was served last.
     pub last: Tenant,
     /// The number of jobs that remain of that tenant's turn.
@@ -56,13 +58,16 @@ pub struct Round {
     pub began_ms: u64,
 }
 
-/// What a claim has met at mesh-wide limits.
+/// What a claim has found, apart from its jobs.
 #[derive(Clone, Debug, Default)]
-pub struct GateReport {
+pub struct ClaimReport {
     /// The gates that the claim has left without room.
     pub scarce: Vec<Gate>,
     /// The held flows among the claim's jobs. They have a turn order of their own.
     pub held: HashSet<JobId>,
+    /// The ids of the rounds that the claim has completed. The jobs do not show that, because the next
+    /// round may begin with a later name. [`ClaimPlanner::select`] records these itself.
+    pub completed: Vec<u64>,
 }
 
 /// What a store's claims remember of each other.
@@ -72,6 +77,10 @@ pub struct ClaimPlanner {
     pub(super) plans: [ClaimPlan; 2],
     /// The jobs that the current claim has found to be reserved for other nodes.
     pub(super) reserved: Vec<ReservedRange>,
+    /// The ids of the rounds that the current claim has completed.
+    pub(super) completed: Vec<u64>,
+    /// The id of the latest round.
+    pub(super) last_id: u64,
     /// The unfinished rounds at limit keys.
     pub key_rounds: KeyRounds,
     /// The tenant whose held flows were visited last.
@@ -90,7 +99,7 @@ impl ClaimPlanner {
         &mut self,
         request: &ClaimDue,
         jobs: &[ClaimedJob],
-        gates: &GateReport,
+        report: &ClaimReport,
         now_ms: u64,
     ) -> Vec<ReservedRange> {
         let filter = &*request.except;
@@ -99,21 +108,23 @@ impl ClaimPlanner {
         let stops = if is_full { plan.stops(jobs) } else { [None; 2] };
         let skips_jobs =
             !(filter.tenants.is_empty() && filter.kinds.is_empty() && filter.queues.is_empty());
+        let completed = [&std::mem::take(&mut self.completed)[..], &report.completed].concat();
+        let mut end = ClaimEnd { filter, completed, last_id: &mut self.last_id, now_ms };
         plan.gates_last = None;
         for jobs in jobs.chunk_by(|a, b| a.spec.priority == b.spec.priority) {
             let priority = jobs[0].spec.priority;
             let has_stopped = stops.contains(&Some(priority));
             let mut jobs =
-                Vec::from_iter(jobs.iter().filter(|it| !gates.held.contains(&it.spec.id)));
+                Vec::from_iter(jobs.iter().filter(|it| !report.held.contains(&it.spec.id)));
             let count = jobs.len();
-            plan.serve_gates(priority, &mut jobs, &gates.scarce, filter, now_ms);
+            plan.serve_gates(priority, &mut jobs, &report.scarce, &mut end);
             if jobs.is_empty() {
                 plan.gates_last =
                     plan.gates_last.or((has_stopped && count > 0).then_some(priority));
             } else if has_stopped || skips_jobs {
                 let served = in_turn_order(&jobs, plan.rounds.get(&priority), filter);
                 // A cut turn is not continued, because the node shares its slots by time and not by jobs.
-                advance(&mut plan.rounds, priority, &served, 1, now_ms);
+                end.advance(&mut plan.rounds, priority, &served, 1);
             } else {
                 plan.rounds.shift_remove(&priority);
             }
@@ -139,8 +150,7 @@ impl ClaimPlan {
         priority: i16,
         jobs: &mut Vec<&ClaimedJob>,
         scarce: &[Gate],
-        filter: &ClaimFilter,
-        now_ms: u64,
+        end: &mut ClaimEnd<'_>,
     ) {
         let known = self.gate_rounds.keys().filter(|(of, _)| *of == priority);
         let mut gates = Vec::from_iter(known.map(|(_, gate)| gate.clone()));
@@ -155,7 +165,7 @@ impl ClaimPlan {
             let Some(last) = served.last() else { continue };
             let of = (priority, gate.clone());
             if scarce.contains(gate) {
-                advance(&mut self.gate_rounds, of, &served, filter.weight(last), now_ms);
+                end.advance(&mut self.gate_rounds, of, &served, end.filter.weight(last));
             } else {
                 self.gate_rounds.shift_remove(&of);
             }
@@ -191,33 +201,47 @@ fn in_turn_order<'a>(
     turns.into_iter().map(|(_, tenant)| tenant).collect()
 }
 
-/// Moves the round `of` past the jobs of the tenants `served`. `weight` is the length of the last
-/// tenant's turn.
-fn advance<K: Hash + Eq>(
-    rounds: &mut IndexMap<K, Round>,
-    of: K,
-    served: &[&Tenant],
-    weight: usize,
+/// The end of a claim, which moves the rounds.
+struct ClaimEnd<'a> {
+    filter: &'a ClaimFilter,
+    completed: Vec<u64>,
+    last_id: &'a mut u64,
     now_ms: u64,
-) {
-    let Some(&last) = served.last() else { return };
-    let before = rounds.shift_remove(&of);
-    let continued = before.as_ref().map_or(0, |round| {
-        served.iter().take(round.left).take_while(|it| ***it == round.last).count()
-    });
-    let since = &served[continued..];
-    let left = match &before {
-        Some(round) if since.is_empty() => round.left - continued,
-        _ => {
-            let had = since.iter().rev().take_while(|it| **it == last).count();
-            had.next_multiple_of(weight) - had
+}
+
+impl ClaimEnd<'_> {
+    /// Moves the round `of` past the jobs of the tenants `served`. `weight` is the length of the last
+    /// tenant's turn.
+    fn advance<K: Hash + Eq>(
+        &mut self,
+        rounds: &mut IndexMap<K, Round>,
+        of: K,
+        served: &[&Tenant],
+        weight: usize,
+    ) {
+        let Some(&last) = served.last() else { return };
+        let before = rounds.shift_remove(&of);
+        let continued = before.as_ref().map_or(0, |round| {
+            served.iter().take(round.left).take_while(|it| ***it == round.last).count()
+        });
+        let since = &served[continued..];
+        let left = match &before {
+            Some(round) if since.is_empty() => round.left - continued,
+            _ => {
+                let had = since.iter().rev().take_while(|it| **it == last).count();
+                had.next_multiple_of(weight) - had
+            }
+        };
+        let (id, began_ms) = match before {
+            Some(round) if !self.completed.contains(&round.id) => (round.id, round.began_ms),
+            _ => {
+                *self.last_id += 1;
+                (*self.last_id, self.now_ms)
+            }
+        };
+        if rounds.len() >= ROUNDS_MAX {
+            rounds.shift_remove_index(0);
         }
-    };
-    let goes_on =
-        |round: &Round| since.is_sorted() && since.first().is_none_or(|it| **it > round.last);
-    let began_ms = before.filter(goes_on).map_or(now_ms, |round| round.began_ms);
-    if rounds.len() >= ROUNDS_MAX {
-        rounds.shift_remove_index(0);
+        rounds.insert(of, Round { id, last: last.clone(), left, began_ms });
     }
-    rounds.insert(of, Round { last: last.clone(), left, began_ms });
 }

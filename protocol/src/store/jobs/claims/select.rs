@@ -41,7 +41,16 @@ impl ClaimPlanner {
     ) -> Result<Vec<u64>, D::Error> {
         let (taken, known, reserved) = (Vec::new(), IndexMap::new(), Reserved::default());
         let plan = self.plan(tenants);
-        let mut claim = ClaimSelection { due, plan, tenants, now_ms, taken, known, reserved };
+        let mut claim = ClaimSelection {
+            due,
+            plan,
+            tenants,
+            now_ms,
+            taken,
+            known,
+            reserved,
+            completed: Vec::new(),
+        };
         if max > 0 && plan.takes_lowest && !tenants.progress.has_first {
             claim.take_lowest(&handlers)?;
         }
@@ -73,8 +82,9 @@ impl ClaimPlanner {
                 let due_for = Duration::from_millis(now_ms.saturating_sub(due_ms));
                 ReservedRange { node, priority, tenant, due_for }
             });
-        let taken = claim.taken;
+        let (taken, completed) = (claim.taken, claim.completed);
         self.reserved = reserved.collect();
+        self.completed.extend(completed);
         Ok(taken)
     }
 }
@@ -101,6 +111,8 @@ struct ClaimSelection<'a, D> {
     /// The taken jobs by tenant. The store still lists them as due.
     known: IndexMap<Tenant, HashSet<u64>>,
     reserved: Reserved,
+    /// The ids of the completed rounds.
+    completed: Vec<u64>,
 }
 
 /// The jobs that a claim has found to be reserved for other nodes.
@@ -167,8 +179,8 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
                 group.map_or(plan.rounds.get(&priority), |at| Some(&plan.gate_rounds[at]));
             let round = match &self.tenants.progress.last {
                 Some((of, lane, last)) if *of == priority && group_of(lane) == group => {
-                    let began_ms = planned.map_or(u64::MAX, |round| round.began_ms);
-                    Some(Round { last: last.clone(), left: 0, began_ms })
+                    let (id, began_ms) = planned.map_or((0, u64::MAX), |it| (it.id, it.began_ms));
+                    Some(Round { id, last: last.clone(), left: 0, began_ms })
                 }
                 _ => planned.cloned(),
             };
@@ -190,7 +202,10 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
             let tenants = self.tenants(level, resumed.as_ref(), room)?;
             let (last, has_more) = self.take_rounds(level, &tenants, resumed.as_ref(), room)?;
             match resumed {
-                Some(round) => resumed = last.map(|last| Round { last, left: 0, ..round }),
+                Some(round) => {
+                    self.completed.extend(last.is_none().then_some(round.id));
+                    resumed = last.map(|last| Round { last, left: 0, ..round });
+                }
                 None if last.is_none() || !has_more => break,
                 None => {}
             }

@@ -68,7 +68,7 @@ impl Due {
         let owner = Owner { node: node.clone(), generation: Generation(1) };
         let request = ClaimDue { owner, max, start: 0, except: except.into() };
         let jobs = Vec::from_iter(taken.iter().map(job));
-        rotation.end_claim(&request, &jobs, &GateReport::default(), self.now_ms);
+        rotation.end_claim(&request, &jobs, &ClaimReport::default(), self.now_ms);
         taken
     }
 }
@@ -205,7 +205,7 @@ fn tenant_rotation_completes_despite_a_flood_of_new_tenants() {
     let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
     let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());
     let mut rotation = ClaimPlanner::default();
-    rotation.plans[0].rounds.insert(0, Round { last: tenant("b"), left: 0, began_ms: 5 });
+    rotation.plans[0].rounds.insert(0, Round { id: 0, last: tenant("b"), left: 0, began_ms: 5 });
     let taken: Vec<_> = (0..3).flat_map(|_| due.take(&mut rotation, 1)).collect();
     let skipped = LATE_TENANTS_MAX as u64;
     assert_eq!(taken, [10 + skipped, 11 + 2 * skipped, 1]);
@@ -249,7 +249,7 @@ proptest! {
             .into_iter()
             .map(|((of, priority, own), seq)| (seq, names[of], priority, own))
             .collect();
-        let rounds = (-1..2).map(|level| (level, Round { last: tenant("c"), left: 0, began_ms: 60 }));
+        let rounds = (-1..2).map(|level| (level, Round { id: 0, last: tenant("c"), left: 0, began_ms: 60 }));
         let takes_lowest = (claims + 1).is_multiple_of(LOWEST_EVERY);
         let plan = ClaimPlan { nth: claims, takes_lowest, rounds: rounds.collect(), ..ClaimPlan::default() };
         let mut rotation = ClaimPlanner { plans: [plan, ClaimPlan::default()], ..ClaimPlanner::default() };

@@ -26,7 +26,7 @@ use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::OrderBy;
 use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimDue, GateReport};
+use crate::store::jobs::claims::{ClaimDue, ClaimReport};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
@@ -128,7 +128,7 @@ pub fn claim<S: GatedJobs>(
     rules: &Rules,
     request: &ClaimDue,
     now_ms: u64,
-) -> Result<(Claimed, GateReport), S::Error> {
+) -> Result<(Claimed, ClaimReport), S::Error> {
     let mut claim = GatedClaim {
         store,
         meter: Meter::new(rules, now_ms),
@@ -417,7 +417,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 
     /// Stores the times at which parked jobs are rechecked. Then sets each claimed job's permit,
     /// and starts the jobs that come first.
-    fn finish(self, request: &ClaimDue) -> Result<(Claimed, GateReport), S::Error> {
+    fn finish(self, request: &ClaimDue) -> Result<(Claimed, ClaimReport), S::Error> {
         let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
@@ -459,7 +459,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let held = taken.iter().filter(|it| !it.needs_token).map(|it| it.job.spec.id).collect();
         let jobs = taken.into_iter().map(|it| it.job).collect();
         let scarce = scarce.into_iter().map(|at| meter.readings[at].gate.clone()).collect();
-        Ok((Claimed { jobs, left: Vec::new(), rivals: rivals.lanes }, GateReport { scarce, held }))
+        let report = ClaimReport { scarce, held, ..ClaimReport::default() };
+        Ok((Claimed { jobs, left: Vec::new(), rivals: rivals.lanes }, report))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim, GateReport, InMemory};
+use crate::store::jobs::claims::{ClaimAndReport, ClaimDue, ClaimReport, FinishAndClaim, InMemory};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::model::{Apply, JobTable};
 use crate::store::request::Request;
@@ -41,7 +41,7 @@ impl JobTable {
         self.expire(now);
         let handlers = self.handlers.get(&m.owner.node).cloned().unwrap_or_default();
         self.promote(now, &handlers);
-        let (claimed, gates) = if self.gates.are_in_use() {
+        let (claimed, report) = if self.gates.are_in_use() {
             self.claim_gated(now, m, &handlers)
         } else {
             let (mut seqs, mut bytes) = (self.select(now, m, &handlers, &BTreeSet::new()), 0);
@@ -53,9 +53,9 @@ impl JobTable {
                 seqs.truncate(last + 1);
             }
             let jobs = self.claim_rows(now, m, seqs, m.start);
-            (Claimed { jobs, ..Claimed::default() }, GateReport::default())
+            (Claimed { jobs, ..Claimed::default() }, ClaimReport::default())
         };
-        let left = self.planner.end_claim(m, &claimed.jobs, &gates, now.monotonic_ms);
+        let left = self.planner.end_claim(m, &claimed.jobs, &report, now.monotonic_ms);
         Ok(Claimed { left, ..claimed })
     }
 

@@ -13,7 +13,7 @@ use crate::job::handlers::HandlerSet;
 use crate::job::{ClaimedJob, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::jobs::affinity::Claimed;
-use crate::store::jobs::claims::{ClaimDue, DueJob, DueSet, GateReport, InMemory};
+use crate::store::jobs::claims::{ClaimDue, ClaimReport, DueJob, DueSet, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow,
@@ -36,7 +36,7 @@ impl JobTable {
         now: StoreTime,
         request: &ClaimDue,
         handlers: &HandlerSet,
-    ) -> (Claimed, GateReport) {
+    ) -> (Claimed, ClaimReport) {
         self.gates.forget_full_buckets(now);
         let rules = self.gates.rules.clone();
         let mut claiming = TableClaim { table: self, now, request, handlers };

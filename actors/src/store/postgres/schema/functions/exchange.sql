@@ -121,7 +121,8 @@ CREATE OR REPLACE FUNCTION meshwork.exchange(
     OUT taken bigint[], OUT taken_tokens bigint[], OUT taken_jobs bytea[],
     OUT released bigint[], OUT started bigint[], OUT ended bigint[],
     OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text,
-    OUT is_limited boolean, OUT gates text[], OUT scarce text[], OUT held uuid[], OUT steady_ms bigint, OUT has_floors boolean
+    OUT is_limited boolean, OUT gates text[], OUT scarce text[], OUT held uuid[], OUT completed bigint[],
+    OUT steady_ms bigint, OUT has_floors boolean
 ) LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
 DECLARE
@@ -219,6 +220,7 @@ BEGIN
             gates := gates || step.gates;
             scarce := step.scarce;
             held := step.held;
+            completed := step.completed;
             EXIT WHEN claimed IS DISTINCT FROM '{}' OR is_untidy;
             IF memory::jsonb ? 'until_ms' AND (request::jsonb ? 'has_advanced' OR current_setting('meshwork.has_advanced', true) = 'on') THEN
                 memory := memory::jsonb - 'until_ms';

@@ -26,7 +26,7 @@ CREATE OR REPLACE FUNCTION meshwork.next_announcement() RETURNS text LANGUAGE pl
 DECLARE
     quarter CONSTANT bigint := {ANNOUNCE_EVERY_MS} / 4;
     now_ms bigint := meshwork.server_ms();
-    last bigint := (SELECT last_value FROM meshwork.announced_ms);
+    last bigint := coalesce(pg_sequence_last_value('meshwork.announced_ms'), 0);
     -- The clock may have been set back.
     ahead_ms bigint := CASE WHEN last / 2 - now_ms <= {ANNOUNCE_EVERY_MS} THEN last / 2 - now_ms ELSE -{ANNOUNCE_EVERY_MS} END;
     opens boolean := ahead_ms >= CASE last % 2 WHEN 1 THEN -quarter ELSE 2 * quarter END;

@@ -11,6 +11,8 @@ CREATE TYPE meshwork.claim AS (
     resumed text,
     -- The held flows among the jobs.
     held uuid[],
+    -- The ids of the rounds that the claim has completed.
+    completed bigint[],
     jobs bytea[],
     -- The entries of `fresh` and `reserved`.
     others text[],
@@ -99,6 +101,7 @@ BEGIN
         search.floors := found_now.floors;
         IF found_now.ranges = '{}' THEN
             EXIT WHEN resumed IS NULL OR (claim.gating).rejections >= {REJECTIONS_MAX};
+            claim.completed := claim.completed || (resumed -> 3)::bigint;
             resumed := NULL;
             CONTINUE;
         END IF;
@@ -122,7 +125,7 @@ BEGIN
             claim := meshwork.claim_chosen(me, request, first_stamp, chosen, claim);
             EXIT WHEN most - cardinality(claim.jobs) = room;
             IF resumed IS NOT NULL THEN
-                resumed := jsonb_build_array(meshwork.name_after((SELECT max(c.tenant) FROM unnest(chosen) c)), resumed -> 1, 0);
+                resumed := jsonb_build_array(meshwork.name_after((SELECT max(c.tenant) FROM unnest(chosen) c)), resumed -> 1, 0, resumed -> 3);
             END IF;
         END IF;
         EXIT WHEN resumed IS NULL AND NOT choice.has_more AND cardinality(found_now.ranges) < room
@@ -205,7 +208,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.claim_jobs(
     INOUT me meshwork.caller, epoch bigint, name text, generation bigint, is_locked boolean, first_stamp bigint,
     request jsonb, pending int8range, INOUT memory jsonb, OUT jobs bytea[], OUT others text[], OUT is_untidy boolean,
-    OUT gates text[], OUT scarce text[], OUT held uuid[]
+    OUT gates text[], OUT scarce text[], OUT held uuid[], OUT completed bigint[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     began timestamptz := clock_timestamp();
@@ -267,7 +270,7 @@ BEGIN
         search := meshwork.narrow(search, request);
         highest := meshwork.next_level(search, 32768, true);
     END IF;
-    claim := ROW(search, memory ->> 'resumed', NULL, jobs, NULL, false, 0, gating);
+    claim := ROW(search, memory ->> 'resumed', NULL, NULL, jobs, NULL, false, 0, gating);
 
     IF is_locked AND most > 0 AND request ? 'takes_lowest' THEN
         claim := meshwork.claim_lowest(me, request, first_stamp, highest.level, claim);
@@ -280,6 +283,7 @@ BEGIN
     END IF;
     jobs := claim.jobs;
     others := claim.others;
+    completed := claim.completed;
 
     IF me.limits_version > 0 THEN
         step := meshwork.end_gating(me, claim.gating, most);

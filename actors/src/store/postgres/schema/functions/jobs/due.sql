@@ -145,7 +145,7 @@ BEGIN
 END $$;
 
 -- Finds up to `most` ranges with jobs in each of the lanes `nths`, by tenant. If `resumed` is a `Round`, as
--- [from, began_ms, left], it begins at the name `from` and skips late tenants. Returns the floors too, with those of the
+-- [from, began_ms, left, id], it begins at the name `from` and skips late tenants. Returns the floors too, with those of the
 -- ranges that it visited.
 CREATE OR REPLACE FUNCTION meshwork.find_ranges(
     me meshwork.caller, search meshwork.search, nths integer[], level smallint, resumed jsonb, most integer,
