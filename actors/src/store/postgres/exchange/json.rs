@@ -434,7 +434,7 @@ impl<'a> ClaimRow<'a> {
         for (nth, ((priority, (scope, name)), round)) in plan.gate_rounds.iter().enumerate() {
             let rounds = self.rounds.entry(*priority).or_default();
             rounds.of_gates.insert(format!("{} {name}", *scope as u8), (nth, encode(round)));
-            rounds.gates_last = plan.gates_last == Some(*priority);
+            rounds.gates_last = plan.gates_last.contains(priority);
         }
     }
 

@@ -126,6 +126,7 @@ impl ExchangeReply {
         permits.assign(&mut claimed);
         let report = ClaimReport {
             scarce: permits.scarce.iter().filter_map(|it| gate(it)).collect(),
+            laneless: list(row, "laneless")?.into_iter().filter_map(gate).collect(),
             held: list(row, "held")?.into_iter().map(job_id).collect(),
             completed: list(row, "completed")?.into_iter().map(i64::cast_unsigned).collect(),
         };

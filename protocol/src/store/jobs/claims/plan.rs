@@ -9,6 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
+use std::time::Duration;
 
 use indexmap::IndexMap;
 
@@ -41,8 +42,9 @@ pub struct ClaimPlan {
     /// The unfinished rounds of gates. Within a priority, the claim serves the lanes of these gates in
     /// this order, and then the other lanes.
     pub gate_rounds: IndexMap<(i16, Gate), Round>,
-    /// The priority whose other lanes come first instead, because the gates have filled the last claim.
-    pub gates_last: Option<i16>,
+    /// The priorities whose other lanes come first instead, because the gates have filled the last claim
+    /// that reached them.
+    pub gates_last: Vec<i16>,
 }
 
 /// A round among tenants that a claim has left unfinished.
@@ -63,6 +65,9 @@ pub struct Round {
 pub struct ClaimReport {
     /// The gates that the claim has left without room.
     pub scarce: Vec<Gate>,
+    /// The scarce gates of queues that share their lane with other queues. A store cannot search such a
+    /// queue alone, so its tenants take their turns in the round of the priority.
+    pub laneless: Vec<Gate>,
     /// The held flows among the claim's jobs. They have a turn order of their own.
     pub held: HashSet<JobId>,
     /// The ids of the rounds that the claim has completed. The jobs do not show that, because the next
@@ -108,27 +113,30 @@ impl ClaimPlanner {
         let stops = if is_full { plan.stops(jobs) } else { [None; 2] };
         let skips_jobs =
             !(filter.tenants.is_empty() && filter.kinds.is_empty() && filter.queues.is_empty());
+        let keeps_rounds = skips_jobs || !report.laneless.is_empty();
+        let mut scarce = report.scarce.clone();
+        scarce.retain(|gate| !report.laneless.contains(gate));
         let completed = [&std::mem::take(&mut self.completed)[..], &report.completed].concat();
         let mut end = ClaimEnd { filter, completed, last_id: &mut self.last_id, now_ms };
-        plan.gates_last = None;
         for jobs in jobs.chunk_by(|a, b| a.spec.priority == b.spec.priority) {
             let priority = jobs[0].spec.priority;
             let has_stopped = stops.contains(&Some(priority));
             let mut jobs =
                 Vec::from_iter(jobs.iter().filter(|it| !report.held.contains(&it.spec.id)));
             let count = jobs.len();
-            plan.serve_gates(priority, &mut jobs, &report.scarce, &mut end);
+            plan.serve_gates(priority, &mut jobs, &scarce, &mut end);
+            plan.gates_last.retain(|it| *it != priority);
             if jobs.is_empty() {
-                plan.gates_last =
-                    plan.gates_last.or((has_stopped && count > 0).then_some(priority));
-            } else if has_stopped || skips_jobs {
-                let served = in_turn_order(&jobs, plan.rounds.get(&priority), filter);
+                plan.gates_last.extend((has_stopped && count > 0).then_some(priority));
+            } else if has_stopped || keeps_rounds {
+                let served = in_turn_order(jobs, plan.rounds.get(&priority), filter);
                 // A cut turn is not continued, because the node shares its slots by time and not by jobs.
                 end.advance(&mut plan.rounds, priority, &served, 1);
             } else {
                 plan.rounds.shift_remove(&priority);
             }
         }
+        plan.gates_last.retain(|it| plan.gate_rounds.keys().any(|(priority, _)| priority == it));
         plan.nth += 1;
         plan.takes_lowest = (plan.nth + 1).is_multiple_of(LOWEST_EVERY);
         std::mem::take(&mut self.reserved)
@@ -143,8 +151,9 @@ impl ClaimPlan {
         [lowest, priorities().filter(|it| self.takes_lowest && Some(*it) > lowest).min()]
     }
 
-    /// Moves the rounds of the queues and handlers that `jobs` have passed, and removes those jobs. A gate
-    /// that is not `scarce` loses its round.
+    /// Moves the rounds of the queues and handlers that `jobs` have passed, and removes those jobs. A job
+    /// moves only the first of its gates, whose round has selected it. A gate that is not `scarce` loses
+    /// its round.
     fn serve_gates(
         &mut self,
         priority: i16,
@@ -158,19 +167,19 @@ impl ClaimPlan {
         new.retain(|gate| !gates.contains(gate));
         new.order_by(Ord::cmp);
         gates.extend(new.into_iter().cloned());
+        let mut passed =
+            |gate| Vec::from_iter(jobs.extract_if(.., |job| has_gate(&job.spec, gate)));
+        let groups = Vec::from_iter(gates.iter().map(|gate| (gate, passed(gate))));
         // A served gate moves to the back, so the one that came first now comes last.
-        for gate in gates.iter().rev() {
-            let passed = jobs.iter().filter(|job| has_gate(&job.spec, gate));
-            let served = Vec::from_iter(passed.map(|job| &job.spec.tenant));
+        for (gate, served) in groups.into_iter().rev() {
             let Some(last) = served.last() else { continue };
-            let of = (priority, gate.clone());
+            let (of, weight) = ((priority, gate.clone()), end.filter.weight(&last.spec.tenant));
             if scarce.contains(gate) {
-                end.advance(&mut self.gate_rounds, of, &served, end.filter.weight(last));
+                end.advance(&mut self.gate_rounds, of, &served, weight);
             } else {
                 self.gate_rounds.shift_remove(&of);
             }
         }
-        jobs.retain(|job| !gates.iter().any(|gate| has_gate(&job.spec, gate)));
     }
 }
 
@@ -178,27 +187,27 @@ fn has_gate(job: &JobSpec, (scope, name): &Gate) -> bool {
     scope.of(job) == Some(name)
 }
 
-/// Returns the tenants of `jobs` in the order in which they were selected after the round `before`.
+/// Returns `jobs` in the order in which they were selected after the round `before`.
 fn in_turn_order<'a>(
-    jobs: &[&'a ClaimedJob],
+    jobs: Vec<&'a ClaimedJob>,
     before: Option<&Round>,
     filter: &ClaimFilter,
-) -> Vec<&'a Tenant> {
-    let tenants = jobs.iter().map(|job| &job.spec.tenant);
+) -> Vec<&'a ClaimedJob> {
     // Only jobs with a scarce permit are out of order: the store has moved them to the front.
     if jobs.iter().all(|job| job.permit != Permit::Scarce) {
-        return tenants.collect();
+        return jobs;
     }
     let mut counts = HashMap::<&Tenant, usize>::new();
-    let mut turns = Vec::from_iter(tenants.map(|tenant| {
+    let mut turns = Vec::from_iter(jobs.into_iter().map(|job| {
+        let tenant = &job.spec.tenant;
         let count = counts.entry(tenant).or_default();
         let has_wrapped = before.is_some_and(|round| *tenant <= round.last);
         let round = *count / filter.weight(tenant) + usize::from(has_wrapped);
         *count += 1;
-        (round, tenant)
+        ((round, tenant), job)
     }));
-    turns.order_by(Ord::cmp);
-    turns.into_iter().map(|(_, tenant)| tenant).collect()
+    turns.order_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, job)| job).collect()
 }
 
 /// The end of a claim, which moves the rounds.
@@ -210,15 +219,15 @@ struct ClaimEnd<'a> {
 }
 
 impl ClaimEnd<'_> {
-    /// Moves the round `of` past the jobs of the tenants `served`. `weight` is the length of the last
-    /// tenant's turn.
+    /// Moves the round `of` past `jobs`. `weight` is the length of the last tenant's turn.
     fn advance<K: Hash + Eq>(
         &mut self,
         rounds: &mut IndexMap<K, Round>,
         of: K,
-        served: &[&Tenant],
+        jobs: &[&ClaimedJob],
         weight: usize,
     ) {
+        let served = Vec::from_iter(jobs.iter().map(|job| &job.spec.tenant));
         let Some(&last) = served.last() else { return };
         let before = rounds.shift_remove(&of);
         let continued = before.as_ref().map_or(0, |round| {
@@ -232,8 +241,16 @@ impl ClaimEnd<'_> {
                 had.next_multiple_of(weight) - had
             }
         };
+        // A search may run past the end of a round although a gate admits none of the jobs that follow.
+        let is_over = |round: &Round| {
+            let age = Duration::from_millis(self.now_ms.saturating_sub(round.began_ms));
+            let has_wrapped =
+                !since.is_sorted() || since.first().is_some_and(|it| **it <= round.last);
+            self.completed.contains(&round.id)
+                && (has_wrapped || jobs.iter().any(|job| job.due_for < age))
+        };
         let (id, began_ms) = match before {
-            Some(round) if !self.completed.contains(&round.id) => (round.id, round.began_ms),
+            Some(round) if !is_over(&round) => (round.id, round.began_ms),
             _ => {
                 *self.last_id += 1;
                 (*self.last_id, self.now_ms)

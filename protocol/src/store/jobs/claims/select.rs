@@ -171,7 +171,7 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
             };
             lanes.push((group, handler));
         }
-        let others_last = plan.gates_last != Some(priority);
+        let others_last = !plan.gates_last.contains(&priority);
         lanes.order_by_key(|(group, _)| (group.is_none() && others_last, *group));
         for lanes in lanes.chunk_by(|a, b| a.0 == b.0) {
             let group = lanes[0].0;

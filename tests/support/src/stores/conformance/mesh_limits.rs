@@ -702,6 +702,60 @@ pub(super) async fn lowest_priority_is_served_although_its_oldest_job_is_at_a_li
     assert_eq!(order.matches('l').count(), 1, "{order}");
 }
 
+pub(super) async fn handler_limit_inside_a_limited_queue_starves_no_other_tenant(t: Subject) {
+    let a = register_for(&t.store, "a", set(&["digest", "archive"])).await;
+    set_limit(&t, LimitTarget::queue("mail"), Some(at_once(1))).await;
+    set_limit(&t, LimitTarget::handler("archive"), Some(at_once(1))).await;
+    let job = |n: u64| {
+        let (name, of) =
+            [("w", "archive"), ("x", "digest"), ("y", "digest"), ("z", "digest")][n as usize % 4];
+        JobSpec { tenant: name.parse().unwrap(), handler: handler(of), ..in_queue(n, "mail") }
+    };
+    store(&t, (0..100).map(job)).await;
+    let order = tenants_served(&t, &a, 24, 16).await;
+    assert!(['w', 'x', 'y', 'z'].iter().all(|name| order.matches(*name).count() >= 2), "{order}");
+}
+
+pub(super) async fn new_tenants_do_not_prolong_the_round_at_a_limited_queue(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::queue("mail"), Some(at_once(1))).await;
+    let job = |n, name: &str| JobSpec { tenant: name.parse().unwrap(), ..in_queue(n, "mail") };
+    store(&t, (0..20).map(|n| job(n, "a"))).await;
+    let mut order = String::new();
+    for n in 100..112 {
+        t.clock.advance(SECOND);
+        store(&t, [job(n, &format!("n{n}"))]).await;
+        order += &tenants_served(&t, &a, 1, 16).await;
+    }
+    assert!(order.matches('a').count() >= 3, "{order}");
+}
+
+pub(super) async fn limited_queue_does_not_take_every_turn_of_the_lowest_priority(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, LimitTarget::queue("mail"), Some(at_once(1))).await;
+    let job = |n: u64| match n % 10 {
+        0 => JobSpec { priority: -1, tenant: "g".parse().unwrap(), ..in_queue(n, "mail") },
+        1 => JobSpec { priority: -1, ..of_tenant(n, "l") },
+        _ => of_tenant(n, "h"),
+    };
+    store(&t, (0..100).map(job)).await;
+    let order = tenants_served(&t, &a, 48, 1).await;
+    assert!(['g', 'l'].iter().all(|name| order.matches(*name).count() >= 2), "{order}");
+}
+
+pub(super) async fn tenants_take_turns_at_a_limited_queue_among_many_queues(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    store(&t, (100..120).map(|n| in_queue(n, &format!("q{n}")))).await;
+    complete(&t, &run(&t, &a, 20).await).await;
+    set_limit(&t, LimitTarget::queue("mail"), Some(at_once(1))).await;
+    let job = |n: u64| JobSpec {
+        tenant: ["x", "y"][n as usize % 2].parse().unwrap(),
+        ..in_queue(n, "mail")
+    };
+    store(&t, (0..20).map(job)).await;
+    assert_eq!(tenants_served(&t, &a, 6, 16).await, "xyxyxy");
+}
+
 pub(super) async fn urgent_jobs_do_not_restart_the_round_at_a_limit_key(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;

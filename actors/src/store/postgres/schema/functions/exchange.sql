@@ -122,7 +122,7 @@ CREATE OR REPLACE FUNCTION meshwork.exchange(
     OUT released bigint[], OUT started bigint[], OUT ended bigint[],
     OUT claimed bytea[], OUT others text[], OUT is_untidy boolean, OUT next_memory text,
     OUT is_limited boolean, OUT gates text[], OUT scarce text[], OUT held uuid[], OUT completed bigint[],
-    OUT steady_ms bigint, OUT has_floors boolean
+    OUT laneless text[], OUT steady_ms bigint, OUT has_floors boolean
 ) LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
 DECLARE
@@ -186,7 +186,8 @@ BEGIN
             END IF;
         END IF;
         IF unsettled <> '{}' THEN
-            PERFORM meshwork.settle(unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL THEN me.steady_ms END);
+            -- The claim would not queue the jobs of a paused queue.
+            PERFORM meshwork.settle(unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL AND (me.paused <> '{}') IS NOT TRUE THEN me.steady_ms END);
         END IF;
         -- Settling makes jobs due at the current time.
         me.unix_ms := meshwork.unix_ms();
@@ -220,6 +221,7 @@ BEGIN
             gates := gates || step.gates;
             scarce := step.scarce;
             held := step.held;
+            laneless := step.laneless;
             completed := step.completed;
             EXIT WHEN claimed IS DISTINCT FROM '{}' OR is_untidy;
             IF memory::jsonb ? 'until_ms' AND (request::jsonb ? 'has_advanced' OR current_setting('meshwork.has_advanced', true) = 'on') THEN

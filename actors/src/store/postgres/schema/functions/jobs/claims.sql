@@ -204,11 +204,12 @@ END $$;
 
 -- Claims up to `max` jobs, in the order of priorities and of tenants' turns. Unless `is_locked`, it locks the caller's
 -- lease only after it has found jobs. If jobs have expired or are unsettled, it claims nothing until the request says
--- that the caller has called `tidy`. `pending` has the stamps of the exchange's starts. See `end_gating` for `gates`.
+-- that the caller has called `tidy`. `pending` has the stamps of the exchange's starts. See `end_gating` for `gates`,
+-- and `ClaimReport` for the results after it.
 CREATE OR REPLACE FUNCTION meshwork.claim_jobs(
     INOUT me meshwork.caller, epoch bigint, name text, generation bigint, is_locked boolean, first_stamp bigint,
     request jsonb, pending int8range, INOUT memory jsonb, OUT jobs bytea[], OUT others text[], OUT is_untidy boolean,
-    OUT gates text[], OUT scarce text[], OUT held uuid[], OUT completed bigint[]
+    OUT gates text[], OUT scarce text[], OUT held uuid[], OUT completed bigint[], OUT laneless text[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     began timestamptz := clock_timestamp();
@@ -290,6 +291,12 @@ BEGIN
         gates := step.gates;
         scarce := step.scarce;
         held := claim.held;
+        IF scarce <> '{}' AND me.limit_scopes & {QUEUE_LIMITS} > 0 THEN
+            laneless := ARRAY(
+                SELECT label FROM unnest(scarce) label WHERE label LIKE '2 %'
+                EXCEPT SELECT v.label COLLATE "default" FROM unnest(search.lanes) lane, meshwork.lane_labels(lane) v
+            );
+        END IF;
         others := others || (claim.gating).rivals;
         of_gates := step.memory;
         promoted := promoted + step.work;
