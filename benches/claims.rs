@@ -11,13 +11,12 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::report;
 use meshwork_bench_support::stores::{Kind, TempStore};
-use meshwork_protocol::id::Owner;
+use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::job::{JobSpec, Terms};
+use meshwork_protocol::job::{Disposition, Due, JobSpec, Terms};
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
-use meshwork_protocol::store::{ClaimDue, FinishedAttempt, SetLimit};
-use meshwork_test_support::stores::{
-    ask, finish, handler, insert, register_for, spec, succeeded, unclaimed,
+use meshwork_protocol::store::{
+    ClaimDue, Finish, FinishedAttempt, Insert, NewJob, Register, SetLimit,
 };
 use serde::Serialize;
 
@@ -70,29 +69,51 @@ impl Backlog {
         let mut place = kind.fresh();
         let store = place.handle().await;
         let count = |of| if of == dimension { size } else { 1 };
-        let name = |n| handler(&format!("h{}", n % count(Dimension::Handlers)));
+        let name = |n| format!("h{}", n % count(Dimension::Handlers)).parse().expect("a name");
         let handlers = HandlerSet::new((0..count(Dimension::Handlers)).map(name)).expect("a few");
-        let owner = register_for(&store, "a", handlers).await;
+        let (node, generation) = (NodeId::new("a").expect("a name"), Generation(1));
+        let register = Register {
+            node: node.clone(),
+            at_least: generation,
+            gossip: None,
+            over: None,
+            ended: true,
+            process: None,
+            slots: 4,
+            handlers,
+            term: None,
+        };
+        store.call(register).await.expect("it registers");
+        let owner = Owner { node: node.clone(), generation };
         let has_keys = dimension == Dimension::LimitKeys;
         if has_keys {
             let (target, limit) = (LimitTarget::key("*"), Some(Limit::new().concurrency(1_000)));
-            ask(&store, SetLimit { target, limit, is_default: false }).await.expect("a limit");
+            store.call(SetLimit { target, limit, is_default: false }).await.expect("a limit");
         }
         let own = count(Dimension::Jobs).max(JOBS);
         let job = |n: u64| {
             let limit = has_keys.then(|| format!("k{}", n % size).into());
             let spec = JobSpec {
-                handler: if n < own { name(n) } else { handler("foreign") },
+                handler: if n < own { name(n) } else { "foreign".parse().expect("a name") },
                 priority: (n % count(Dimension::Priorities)) as i16,
                 tenant: format!("t{}", n % count(Dimension::Tenants)).parse().expect("a name"),
                 terms: Terms { limit, ..Terms::default() },
-                ..spec(n)
+                id: JobId::new(),
+                arguments: "{}".into(),
+                key: None,
+                due: Due::AtOnce,
+                max_attempts: 3,
+                pinned: false,
+                origin: node.clone(),
+                enqueued_ms: 0,
+                overrides: Default::default(),
             };
-            unclaimed(spec, "a")
+            NewJob { spec: spec.into(), affinity: node.clone(), claim: false, start: false }
         };
         let all = own + count(Dimension::ForeignJobs);
         for first in (0..all).step_by(2_000) {
-            insert(&store, &owner, (first..all.min(first + 2_000)).map(job).collect()).await;
+            let jobs = (first..all.min(first + 2_000)).map(job).collect();
+            store.call(Insert { owner: owner.clone(), jobs }).await.expect("it inserts");
         }
         Self { store, owner, _place: place }
     }
@@ -102,12 +123,14 @@ impl Backlog {
         let (owner, except) = (self.owner.clone(), Arc::default());
         let began = Instant::now();
         let claim = ClaimDue { owner, max: CLAIM, start: CLAIM, except };
-        let jobs = ask(&self.store, claim).await.expect("it claims");
+        let jobs = self.store.call(claim).await.expect("it claims");
         let took = began.elapsed();
         assert_eq!(jobs.len(), CLAIM);
-        let ended =
-            jobs.iter().map(|job| FinishedAttempt { claim: job.claim(), ..succeeded(0, 0) });
-        finish(&self.store, ended.collect()).await;
+        let disposition = || Disposition::Succeeded("null".into());
+        let ended = jobs
+            .iter()
+            .map(|job| FinishedAttempt { claim: job.claim(), disposition: disposition() });
+        self.store.call(Finish::new(ended.collect())).await.expect("it finishes");
         took.as_secs_f64() * 1e6
     }
 }
