@@ -6,9 +6,14 @@
 //!
 //! A queue or handler that has reached a mesh-wide limit has a round of its own. The round of its
 //! priority would not do, because other jobs move it and every short claim ends it.
+//!
+//! At a limit key, each lane [offers](crate::store::limits::turns) its own jobs, and the first that the
+//! claim meets get the permits. So after a short claim, the round of the priority goes on from the tenant
+//! that had the last permit of such a key.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
+use std::sync::Arc;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -45,6 +50,8 @@ pub struct ClaimPlan {
     /// The priorities whose other lanes come first instead, because the gates have filled the last claim
     /// that reached them.
     pub gates_last: Vec<i16>,
+    /// The rounds among the lanes' offers at the limit keys that jobs wait for.
+    pub(super) offer_rounds: IndexMap<(i16, Arc<str>), Round>,
 }
 
 /// A round among tenants that a claim has left unfinished.
@@ -125,6 +132,7 @@ impl ClaimPlanner {
                 Vec::from_iter(jobs.iter().filter(|it| !report.held.contains(&it.spec.id)));
             let count = jobs.len();
             plan.serve_gates(priority, &mut jobs, &scarce, &mut end);
+            plan.serve_keys(priority, &jobs, &scarce, &mut end);
             plan.gates_last.retain(|it| *it != priority);
             if jobs.is_empty() {
                 plan.gates_last.extend((has_stopped && count > 0).then_some(priority));
@@ -132,6 +140,8 @@ impl ClaimPlanner {
                 let served = in_turn_order(jobs, plan.rounds.get(&priority), filter);
                 // A cut turn is not continued, because the node shares its slots by time and not by jobs.
                 end.advance(&mut plan.rounds, priority, &served, 1);
+            } else if let Some(round) = plan.offer_round(priority) {
+                keep(&mut plan.rounds, priority, round);
             } else {
                 plan.rounds.shift_remove(&priority);
             }
@@ -149,6 +159,36 @@ impl ClaimPlan {
         let priorities = || jobs.iter().map(|job| job.spec.priority);
         let lowest = priorities().min();
         [lowest, priorities().filter(|it| self.takes_lowest && Some(*it) > lowest).min()]
+    }
+
+    /// Moves the rounds of the limit keys of `jobs`. A key that is not `scarce` loses its round.
+    fn serve_keys(
+        &mut self,
+        priority: i16,
+        jobs: &[&ClaimedJob],
+        scarce: &[Gate],
+        end: &mut ClaimEnd<'_>,
+    ) {
+        for job in jobs {
+            let Some(key) = &job.spec.terms.limit else { continue };
+            let of = (priority, key.clone());
+            if job.permit == Permit::Scarce && scarce.contains(&(LimitScope::Key, key.clone())) {
+                end.advance(
+                    &mut self.offer_rounds,
+                    of,
+                    &[job],
+                    end.filter.weight(&job.spec.tenant),
+                );
+            } else {
+                self.offer_rounds.shift_remove(&of);
+            }
+        }
+    }
+
+    /// Returns the round of one of the priority's keys. The claims use each in turn.
+    fn offer_round(&self, priority: i16) -> Option<Round> {
+        let rounds = Vec::from_iter(self.offer_rounds.iter().filter(|(of, _)| of.0 == priority));
+        Some(rounds[(self.nth as usize).checked_rem(rounds.len())?].1.clone())
     }
 
     /// Moves the rounds of the queues and handlers that `jobs` have passed, and removes those jobs. A job
@@ -256,9 +296,12 @@ impl ClaimEnd<'_> {
                 (*self.last_id, self.now_ms)
             }
         };
-        if rounds.len() >= ROUNDS_MAX {
-            rounds.shift_remove_index(0);
-        }
-        rounds.insert(of, Round { id, last: last.clone(), left, began_ms });
+        keep(rounds, of, Round { id, last: last.clone(), left, began_ms });
+    }
+}
+
+fn keep<K: Hash + Eq>(rounds: &mut IndexMap<K, Round>, of: K, round: Round) {
+    if rounds.insert(of, round).is_none() && rounds.len() > ROUNDS_MAX {
+        rounds.shift_remove_index(0);
     }
 }

@@ -756,6 +756,26 @@ pub(super) async fn tenants_take_turns_at_a_limited_queue_among_many_queues(t: S
     assert_eq!(tenants_served(&t, &a, 6, 16).await, "xyxyxy");
 }
 
+pub(super) async fn tenants_in_different_queues_share_a_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(at_once(1))).await;
+    let job = |n: u64| {
+        let name = ["x", "y", "z"][n as usize % 3];
+        JobSpec { tenant: name.parse().unwrap(), ..with_key(in_queue(n, name), "k") }
+    };
+    store(&t, (0..60).map(job)).await;
+    let mut order = String::new();
+    for n in 100..109 {
+        let jobs = run(&t, &a, 16).await;
+        order.extend(jobs.iter().map(|job| job.spec.tenant.as_str()));
+        // Jobs under no limit do not move the turns.
+        store(&t, [of_tenant(n, "other")]).await;
+        assert_eq!(tenants_served(&t, &a, 1, 16).await, "other");
+        complete(&t, &jobs).await;
+    }
+    assert_eq!(order, "xyzxyzxyz");
+}
+
 pub(super) async fn urgent_jobs_do_not_restart_the_round_at_a_limit_key(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;

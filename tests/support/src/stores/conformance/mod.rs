@@ -431,6 +431,7 @@ cases! {
         new_tenants_do_not_prolong_the_round_at_a_limited_queue,
         limited_queue_does_not_take_every_turn_of_the_lowest_priority,
         tenants_take_turns_at_a_limited_queue_among_many_queues,
+        tenants_in_different_queues_share_a_limit_key,
         urgent_jobs_do_not_restart_the_round_at_a_limit_key,
         other_claims_of_a_node_do_not_restart_a_round,
         turn_of_a_skipped_tenant_at_a_limit_key_goes_to_the_next,
