@@ -16,7 +16,7 @@ use meshwork_test_support::wait::eventually;
 use super::fixtures::*;
 
 /// Part of the `Bind` message of `meshwork.exchange`, the only statement with 23 parameters.
-pub(super) const EXCHANGE: &str = "\0\0\x17\0\x01\0\x01\0\x01";
+pub(super) const EXCHANGE: &str = "\0\0\x18\0\x01\0\x01\0\x01";
 
 /// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.
 async fn send_every_change(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
