@@ -7,8 +7,8 @@ use meshwork_protocol::store::erasure::{EraseError, Erased};
 use crate::MeshHandle;
 
 impl MeshHandle {
-    /// Deletes a tenant's jobs with their steps and output, its actors and timers, its schedules and
-    /// its mesh-wide limit. Returns when nothing is left.
+    /// Deletes a tenant's jobs with their steps and output, its actors and timers, its schedules, its
+    /// mesh-wide limit and its pause. Returns when nothing is left.
     ///
     /// No job of the tenant starts meanwhile. Unfinished jobs are cancelled, and **no compensation
     /// runs**. The call waits for running handlers to stop, and also deletes the jobs that are

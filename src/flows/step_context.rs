@@ -1,6 +1,8 @@
 //! The argument of a step's closure.
 
+use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -81,6 +83,12 @@ impl StepContext {
     /// Reports the flow's [progress](JobContext::progress), which stays visible while the flow waits.
     pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
         self.job.progress(done, total, note);
+    }
+
+    /// Pauses the flow's limit key on all nodes for `time`, and returns an error that snoozes this step
+    /// for as long. See [`JobContext::pause_and_snooze`].
+    pub async fn pause_and_snooze(&self, time: Duration, reason: impl Display) -> JobError {
+        self.job.pause_and_snooze(time, reason).await
     }
 
     /// Returns the context of the job's attempt, which has the node, the fencing token and the

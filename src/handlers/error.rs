@@ -98,6 +98,9 @@ impl JobError {
     /// snoozed any number of times. The exception is an [at-most-once](crate::Enqueue::at_most_once)
     /// job, which cannot run again and finishes as
     /// [`Outcome::Interrupted`](crate::Outcome::Interrupted).
+    ///
+    /// To also hold back the other jobs with the same limit key, use
+    /// [`JobContext::pause_and_snooze`](crate::JobContext::pause_and_snooze).
     #[doc(alias = "postpone", alias = "reschedule")]
     pub fn snooze(delay: Duration, reason: impl fmt::Display) -> Self {
         Self::new(reason.to_string(), Again::Snooze(delay))

@@ -61,6 +61,7 @@ impl MeshHandle {
     }
 
     /// Lists the mesh-wide limits with their current use and backlog, sorted by scope and pattern.
+    /// [`pauses`](Self::pauses) lists the paused limit keys and tenants.
     ///
     /// The store counts the waiting jobs, so the cost grows with the backlog.
     ///

@@ -5,6 +5,7 @@
 //! | Jobs on all nodes together, such as the calls to a partner's API | [`Limit`] |
 //! | One job type on each node | [`JobOptions`](crate::JobOptions) |
 //! | One tenant on each node, or to set its weight | [`TenantOptions`] |
+//! | A limit key or tenant, to no jobs at all for a time | [`MeshHandle::pause_limit_key`](crate::MeshHandle::pause_limit_key), [`MeshHandle::pause_tenant`](crate::MeshHandle::pause_tenant) |
 //!
 //! # Examples
 //!
@@ -17,9 +18,11 @@
 //! ```
 
 mod handle;
+mod pauses;
 
 pub use meshwork_actors::admin::LimitError;
 pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
+pub use meshwork_protocol::store::limits::pauses::Pause;
 pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
 };

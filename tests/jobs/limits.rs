@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+#[cfg(feature = "sqlite")]
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use meshwork::Limit;
-use meshwork::limits::{InvalidLimit, LimitError, LimitTarget};
+use meshwork::limits::{InvalidLimit, LimitError, LimitTarget, Tenant};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork_test_support::unless_unlinked;
@@ -125,6 +127,79 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
         assert!(test.mesh().remove_limit(target.clone()).await.unwrap());
         assert_eq!(test.drain().await.succeeded, 2, "{target}");
     }
+}
+
+/// Refuses the first call, as a provider does with status 429.
+#[cfg(feature = "sqlite")]
+async fn call_provider(
+    _: Webhook,
+    cx: JobContext,
+    calls: Data<Arc<Mutex<Vec<Instant>>>>,
+) -> Result<(), JobError> {
+    let is_first = {
+        let mut calls = calls.lock().unwrap();
+        calls.push(Instant::now());
+        calls.len() == 1
+    };
+    if is_first { Err(cx.pause_and_snooze(RETRY_AFTER, "429").await) } else { Ok(()) }
+}
+
+#[cfg(feature = "sqlite")]
+const RETRY_AFTER: Duration = Duration::from_millis(600);
+
+#[cfg(feature = "sqlite")]
+#[test_macros::actix]
+async fn refused_handler_pauses_its_limit_key_on_all_nodes() {
+    let (folder, calls) = (tempfile::tempdir().unwrap(), Arc::<Mutex<Vec<Instant>>>::default());
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for name in ["a", "b"] {
+        let node = Mesh::builder(name)
+            .store(Store::sqlite(folder.path().join("jobs.db")))
+            .seeds(unless_unlinked(nodes.first().map(|seed| seed.gossip_addr().to_string())))
+            .limit("partner/*", Limit::new().concurrency(1))
+            .data(calls.clone())
+            .job(call_provider);
+        nodes.push(node.start().await.unwrap());
+    }
+    let jobs = (0..6).map(async |n| {
+        let ticket = nodes[n % 2].enqueue(webhook("acme", false).max_attempts(1)).await.unwrap();
+        nodes[n % 2].outcome(&ticket).await.unwrap()
+    });
+    assert_eq!(join_all(jobs).await, vec![Outcome::Succeeded(()); 6]);
+
+    let calls = calls.lock().unwrap().clone();
+    assert_eq!(calls.len(), 7);
+    // The store counts whole milliseconds.
+    assert!(calls[1] - calls[0] + Duration::from_millis(2) >= RETRY_AFTER, "{calls:?}");
+    assert_eq!(nodes[1].pauses().await.unwrap(), []);
+    join_all(nodes.iter().map(|node| node.shutdown(Duration::ZERO))).await;
+}
+
+#[test_macros::actix]
+async fn step_pauses_the_limit_key_of_its_flow_and_an_operator_pauses_a_tenant() {
+    async fn flow(hook: Webhook, cx: FlowContext) -> Result<(), JobError> {
+        cx.step("call", async move |step| match hook.fails {
+            true => Err(step.pause_and_snooze(Duration::from_secs(60), "429").await),
+            false => Ok(()),
+        })
+        .await
+    }
+    let test = TestMesh::start(Mesh::builder("a").store(Store::memory()).job(flow)).await.unwrap();
+    let (mesh, acme) = (test.mesh(), Tenant::new("acme").unwrap());
+    mesh.enqueue(webhook("acme", true)).await.unwrap();
+    test.drain().await;
+    assert_eq!(mesh.pause_tenant(&acme, None).await, Ok(true));
+    let pauses = mesh.pauses().await.unwrap();
+    let pauses: Vec<_> = pauses.iter().map(|it| (&*it.name, it.ends_in.is_some())).collect();
+    assert_eq!(pauses, [("partner/acme", true), ("acme", false)]);
+
+    mesh.enqueue(webhook("acme", false)).await.unwrap();
+    mesh.enqueue(webhook("globex", false).tenant("acme")).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 0);
+    assert_eq!(mesh.resume_limit_key("partner/acme").await, Ok(true));
+    assert_eq!(test.drain().await.succeeded, 1);
+    assert_eq!(mesh.resume_tenant(&acme).await, Ok(true));
+    assert_eq!(test.drain().await.succeeded, 1);
 }
 
 #[test_macros::actix]

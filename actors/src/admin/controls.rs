@@ -1,9 +1,10 @@
-//! Pauses queues, sets mesh-wide limits and drains nodes.
+//! Pauses queues, limit keys and tenants, sets mesh-wide limits and drains nodes.
 
 use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::limits::changes::resolve;
+use meshwork_protocol::store::limits::pauses::{ListPauses, Pause, PauseChange, PauseGate};
 use meshwork_protocol::store::limits::rules::{InvalidLimit, Limit, LimitTarget};
 use meshwork_protocol::store::{
     RequestDrain, SetLimit, SetPaused, StoreError, StoreResult, WasQueueUsed,
@@ -25,11 +26,12 @@ pub enum QueueError {
     Store(#[from] StoreError),
 }
 
-/// An error returned when a mesh-wide limit is set or removed.
+/// An error returned when a mesh-wide limit is set or removed, or a limit key or tenant is paused or
+/// resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LimitError {
-    /// The pattern or a value is invalid. Nothing was changed.
+    /// The pattern, the name or a value is invalid. Nothing was changed.
     #[error(transparent)]
     Invalid(#[from] InvalidLimit),
     /// The store request failed. The change may or may not have been applied, and it is safe to
@@ -86,6 +88,22 @@ impl Admin<'_> {
             self.wake();
         }
         Ok(has_changed)
+    }
+
+    /// Pauses or resumes a limit key or a tenant. Returns whether anything changed.
+    pub async fn pause_gate(self, request: PauseGate) -> Result<bool, LimitError> {
+        request.check()?;
+        let is_resumed = request.change == PauseChange::Resume;
+        let has_changed = self.store.call(request).await?;
+        if has_changed && is_resumed {
+            self.wake();
+        }
+        Ok(has_changed)
+    }
+
+    /// Lists the paused limit keys and tenants.
+    pub async fn pauses(self) -> StoreResult<Vec<Pause>> {
+        self.store.call(ListPauses).await
     }
 
     /// Adds a marker for an operator's action to the history charts, if `has_changed` is set.

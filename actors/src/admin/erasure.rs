@@ -11,6 +11,7 @@ use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::erasure::{self, ERASURES_MAX, EraseError, Erased, Erasures};
 use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
 use meshwork_protocol::store::jobs::schedules::{ScheduleRow, Swapped};
+use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
 use meshwork_protocol::store::{
     BulkAction, Delete, JobQuery, Leases, ReadSchedules, StoreError, StoreResult,
 };
@@ -89,6 +90,7 @@ impl Admin<'_> {
             self.store.call(erasure::block(tenant, false)).await?;
         }
         if is_wanted {
+            self.store.call(PauseGate::tenant(tenant, PauseChange::Resume)).await?;
             self.edit_erasures(&|all| all.retain(|of, it| (of, *it) != (tenant, request))).await?;
         }
         Ok(!pass.is_wanted().await?)

@@ -45,6 +45,7 @@ use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::nodes::reports::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
@@ -410,6 +411,8 @@ store_handle! {
     list_queues: ListQueues,
     set_limit: SetLimit,
     list_limits: ListLimits,
+    pause_gate: PauseGate,
+    list_pauses: ListPauses,
 }
 
 impl Deref for StoreHandle {

@@ -14,6 +14,7 @@ use meshwork_protocol::id::{FencingToken, Generation, QueueName};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Overrides, Terms};
 use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::inspect::search::{Scan, Walk};
+use meshwork_protocol::store::limits::pauses::PauseChange;
 use meshwork_protocol::store::*;
 use rusqlite::Connection;
 
@@ -150,6 +151,23 @@ async fn queue_changes_by_another_process_take_effect_as_soon_as_they_commit() {
     assert_eq!(claim_due(&one, &a, 9).await, []);
     assert!(set_paused(false).await);
     assert_eq!(brief(&claim_due(&one, &a, 9).await), [(id(1), 3, 1), (id(2), 1, 1)]);
+}
+
+#[test_macros::actix]
+async fn claims_delete_ended_pauses() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let hour = Duration::from_secs(3_600);
+    for (key, time) in [("a", hour), ("b", 2 * hour)] {
+        assert_eq!(ask(&t.store, PauseGate::key(key, PauseChange::For(time))).await, Ok(true));
+    }
+    let (file, count) =
+        (Connection::open(t.path()).unwrap(), "SELECT count(*) FROM meshwork_limit_pauses");
+    for expected in [2, 1, 0] {
+        claim_due(&t.store, &a, 9).await;
+        assert_eq!(file.query_row(count, [], |row| row.get(0)), Ok(expected));
+        t.clock.advance(hour);
+    }
 }
 
 #[test]

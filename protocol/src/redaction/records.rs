@@ -80,6 +80,7 @@ impl Redact for WaitReason {
             | Self::SerialKey { job: _ }
             | Self::Debounce { job: _ }
             | Self::PausedQueue { queue: _ }
+            | Self::Pause { scope: _, name: _ }
             | Self::Handler { handler: _ }
             | Self::UnservedQueue { queue: _ }
             | Self::Limit { scope: _, name: _ }

@@ -450,20 +450,31 @@ pub(crate) struct QueuesArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Pause a queue on all nodes",
+    about = "Pause a queue, tenant or limit key on all nodes",
     long_about = "Stops all nodes from starting jobs of a queue until the queue is resumed. \
                   Running jobs continue. New jobs are still accepted, and wait. Jobs enqueued \
                   without a queue belong to the queue named `default`.\n\n\
                   A queue that has never had a job is paused too, with a warning, because its name \
-                  may be misspelled.",
+                  may be misspelled.\n\n\
+                  A tenant or limit key can also be paused for a time. Its pause never shortens an \
+                  earlier one, and `meshwork limits` lists it.",
     after_help = "Examples:\n  \
                   meshwork pause mail --db jobs.db\n  \
+                  meshwork pause --tenant acme\n  \
+                  meshwork pause --limit partner/acme --for 10m\n  \
                   meshwork enqueue welcome --queue mail  waits until mail is resumed"
 )]
 pub(crate) struct PauseArgs {
     /// Name of the queue to pause
-    #[arg(required_unless_present = "restored")]
+    #[arg(required_unless_present_any = ["restored", "tenant", "limit"])]
     pub(crate) queue: Option<QueueName>,
+
+    #[command(flatten)]
+    pub(crate) gate: GateArgs,
+
+    /// Resume the tenant or limit key after this time, such as 30s or 2h
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["queue", "restored"])]
+    pub(crate) time: Option<Duration>,
 
     /// Pause all queues and schedules, as after a restore. Use this before nodes start on a copy
     #[arg(long, conflicts_with = "queue")]
@@ -475,17 +486,21 @@ pub(crate) struct PauseArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(
-    about = "Resume a paused queue",
-    long_about = "Resumes a paused queue. A node with spare capacity picks up the queue's jobs \
-                  within about 100 ms.",
+    about = "Resume a paused queue, tenant or limit key",
+    long_about = "Resumes a paused queue, tenant or limit key. A node with spare capacity picks up \
+                  its jobs within about 100 ms.",
     after_help = "Examples:\n  \
                   meshwork resume mail --db jobs.db\n  \
+                  meshwork resume --tenant acme\n  \
                   meshwork resume --restored --db jobs.db"
 )]
 pub(crate) struct ResumeArgs {
     /// Name of the queue to resume
-    #[arg(required_unless_present = "restored")]
+    #[arg(required_unless_present_any = ["restored", "tenant", "limit"])]
     pub(crate) queue: Option<QueueName>,
+
+    #[command(flatten)]
+    pub(crate) gate: GateArgs,
 
     /// Resume all queues that were paused because the database was restored from a backup
     #[arg(long, conflicts_with = "queue")]
@@ -493,6 +508,17 @@ pub(crate) struct ResumeArgs {
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct GateArgs {
+    /// A tenant, instead of a queue
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["queue", "restored", "limit"])]
+    pub(crate) tenant: Option<Tenant>,
+
+    /// A limit key, instead of a queue
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["queue", "restored"])]
+    pub(crate) limit: Option<String>,
 }
 
 /// Parses a final status. Finished jobs are stored in the state of the same name.

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::Limit;
@@ -12,7 +13,7 @@ use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, push};
-use crate::limits::{LimitError, LimitScope, LimitStatus, LimitTarget};
+use crate::limits::{LimitError, LimitScope, LimitStatus, LimitTarget, Pause};
 use crate::setup::parse_duration;
 
 #[derive(Args, Clone, Debug)]
@@ -20,7 +21,7 @@ use crate::setup::parse_duration;
     about = "List or change concurrency and rate limits over all nodes",
     long_about = "Lists the limits that hold over all nodes together. `in use` counts the jobs that \
                   are claimed or running, and `waiting` the due jobs that are not. Below a pattern \
-                  with `*` are its busiest names.",
+                  with `*` are its busiest names. The paused limit keys and tenants come last.",
     after_help = "Examples:\n  \
                   meshwork limits --db jobs.db\n  \
                   meshwork limits set 'partner/*' --concurrency 2 --rate 10/1s\n  \
@@ -178,11 +179,21 @@ pub(crate) fn run(args: &LimitsArgs) -> ExitCode {
     }
 }
 
+/// One line of the JSON output.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Line<'a> {
+    Limit(&'a LimitStatus),
+    Pause { pause: &'a Pause },
+}
+
 fn list(args: &StoreArgs) -> ExitCode {
     database::with_admin(args.db.as_ref(), async |admin| {
-        let (limits, none) =
-            (admin.limits(None).await?, "no limits; add one with `meshwork limits set`");
-        show::list(&limits, args.json, none, || table(&limits))
+        let (limits, pauses) = (admin.limits(None).await?, admin.pauses().await?);
+        let paused = pauses.iter().map(|pause| Line::Pause { pause });
+        let lines: Vec<_> = limits.iter().map(Line::Limit).chain(paused).collect();
+        let none = "no limits; add one with `meshwork limits set`";
+        show::list(&lines, args.json, none, || table(&limits, &pauses))
     })
 }
 
@@ -234,7 +245,7 @@ pub(super) fn period(per: Duration) -> String {
     format!("{}{unit}", ms / size)
 }
 
-fn table(limits: &[LimitStatus]) -> String {
+fn table(limits: &[LimitStatus], pauses: &[Pause]) -> String {
     let mut table = new_table();
     table.set_header(["of", "name", "in use", "waiting", "limit"]);
     for status in limits {
@@ -250,6 +261,11 @@ fn table(limits: &[LimitStatus]) -> String {
             let (in_use, waiting) = (busy.in_use.to_string(), busy.waiting.to_string());
             table.add_row([String::new(), format!("  {}", busy.name), in_use, waiting]);
         }
+    }
+    for Pause { scope, name, ends_in, .. } in pauses {
+        let end =
+            ends_in.map_or_else(|| "until resumed".into(), |it| format!("for {}", show::short(it)));
+        table.add_row([scope.name(), name, "", "", &format!("paused {end}")]);
     }
     align(&mut table, &[2, 3]);
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Implements `meshwork queues`, `pause` and `resume`. Pausing a queue affects every node of the mesh.
+//! Implements `meshwork queues`, `pause` and `resume`. A pause affects every node of the mesh.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -9,13 +9,14 @@ use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;
 use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::sort::CollectOrdered;
+use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
 use meshwork_protocol::store::restore::PAUSED_BY_RESTORE;
 use meshwork_protocol::store::{JobStatus, StoreResult};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::database::{self, Fallible};
-use crate::cli::jobs::args::{PauseArgs, QueuesArgs, ResumeArgs, StoreArgs};
+use crate::cli::jobs::args::{GateArgs, PauseArgs, QueuesArgs, ResumeArgs, StoreArgs};
 use crate::cli::jobs::show;
 use crate::cli::text::{new_table, push};
 use crate::cli::{hints, output};
@@ -72,10 +73,13 @@ pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
     })
 }
 
-/// Pauses a queue, or a restored store.
+/// Pauses a queue, a tenant, a limit key or a restored store.
 pub(crate) fn run_pause(args: &PauseArgs) -> ExitCode {
     if let Some(queue) = &args.queue {
         return set_paused(queue, true, &args.store);
+    }
+    if let Some(request) = gate_request(&args.gate, PauseChange::pause(args.time)) {
+        return pause_gate(&request, &args.store);
     }
     database::with_admin(args.store.db.as_ref(), async |admin| {
         let is_paused = admin.pause_restored().await?;
@@ -88,10 +92,13 @@ pub(crate) fn run_pause(args: &PauseArgs) -> ExitCode {
     })
 }
 
-/// Resumes a queue, or a restored store.
+/// Resumes a queue, a tenant, a limit key or a restored store.
 pub(crate) fn run_resume(args: &ResumeArgs) -> ExitCode {
     if let Some(queue) = &args.queue {
         return set_paused(queue, false, &args.store);
+    }
+    if let Some(request) = gate_request(&args.gate, PauseChange::Resume) {
+        return pause_gate(&request, &args.store);
     }
     database::with_admin(args.store.db.as_ref(), async |admin| {
         let queues = admin.resume_restored().await?;
@@ -124,6 +131,30 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
             );
             output::err(&hints::explain(admin, queue.as_str(), warning).await);
         }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn gate_request(GateArgs { tenant, limit }: &GateArgs, change: PauseChange) -> Option<PauseGate> {
+    let of_tenant = tenant.as_ref().map(|tenant| PauseGate::tenant(tenant, change));
+    of_tenant.or_else(|| limit.as_ref().map(|key| PauseGate::key(key, change)))
+}
+
+fn pause_gate(request: &PauseGate, args: &StoreArgs) -> ExitCode {
+    if let Err(error) = request.check() {
+        output::err(&format!("error: {error}"));
+        return ExitCode::from(2);
+    }
+    database::with_admin(args.db.as_ref(), async |admin| {
+        let has_changed = admin.pause_gate(request.clone()).await?;
+        admin.mark(has_changed, request.outcome()).await;
+        output::out(&if args.json {
+            let ((scope, name), is_paused) = (&request.gate, request.change != PauseChange::Resume);
+            json!({ "scope": scope, "name": name, "paused": is_paused, "changed": has_changed })
+                .to_string()
+        } else {
+            request.outcome() + if has_changed { "" } else { " (no change)" }
+        });
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -1,10 +1,11 @@
-//! The routes that pause queues, edit limits and drain nodes.
+//! The routes that pause queues, limit keys and tenants, edit limits and drain nodes.
 
 use std::time::Duration;
 
 use meshwork_actors::admin::LimitError;
-use meshwork_protocol::id::{NodeId, QueueName};
+use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::redaction::Redacted;
+use meshwork_protocol::store::limits::pauses::{PAUSE_MAX, PAUSED_SCOPES, PauseChange, PauseGate};
 use meshwork_protocol::store::limits::rules::{
     LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX, Limit, LimitScope, LimitTarget,
 };
@@ -40,9 +41,31 @@ async fn set_paused(call: ApiRequest, is_paused: bool) -> ApiResult {
 pub(super) async fn limits(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
     let _admitted = page.admit_searcher()?;
     let limits = page.scan(async |admin| admin.limits(Some(WAITING_MAX)).await).await?;
-    ok(Redacted::public(
-        json!({ "cut_short": limits.iter().any(|it| it.is_cut_short), "limits": limits }),
-    ))
+    let (pauses, is_cut_short) =
+        (page.admin().pauses().await?, limits.iter().any(|it| it.is_cut_short));
+    ok(Redacted::public(json!({ "cut_short": is_cut_short, "limits": limits, "pauses": pauses })))
+}
+
+pub(super) async fn pause_gate(call: ApiRequest) -> ApiResult {
+    let body = RequestFields::of_body(&call.body, &["scope", "name", "for_ms"])?;
+    audit::describe(&call.request, body.to_string());
+    let time = body.number("for_ms", 1..=PAUSE_MAX.as_secs() * 1_000)?.map(Duration::from_millis);
+    change_pause(&call, &body, PauseChange::pause(time)).await
+}
+
+pub(super) async fn resume_gate(call: ApiRequest) -> ApiResult {
+    change_pause(&call, &call.query, PauseChange::Resume).await
+}
+
+async fn change_pause(call: &ApiRequest, fields: &RequestFields, change: PauseChange) -> ApiResult {
+    let request = match fields.choice("scope", &PAUSED_SCOPES)? {
+        LimitScope::Key => fields.text::<String>("name")?.map(|key| PauseGate::key(&key, change)),
+        _ => fields.text::<Tenant>("name")?.map(|tenant| PauseGate::tenant(&tenant, change)),
+    };
+    let request = request.ok_or_else(|| fields.bad("name", "required"))?;
+    request.check().map_err(|error| fields.bad("name", error))?;
+    let done = request.outcome();
+    call.changed(call.page.admin().pause_gate(request).await.map_err(refusal)?, done)
 }
 
 pub(super) async fn set_limit(call: ApiRequest) -> ApiResult {

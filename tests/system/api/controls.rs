@@ -56,6 +56,22 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
         api.expect(status, "DELETE /limits?scope=key&pattern=partner/*", "").await;
     }
 
+    let pause = json!({ "scope": "tenant", "name": "acme" });
+    assert_eq!(api.expect(200, "POST /pauses", &pause.to_string()).await["changed"], true);
+    let shorter = json!({ "scope": "tenant", "name": "acme", "for_ms": 1 });
+    assert_eq!(api.expect(200, "POST /pauses", &shorter.to_string()).await["changed"], false);
+    let pattern = json!({ "scope": "key", "name": "partner/*" });
+    assert_eq!(api.expect(400, "POST /pauses", &pattern.to_string()).await["field"], "name");
+    let listed = json!([{ "scope": "tenant", "name": "acme", "ends_in_ms": null }]);
+    assert_eq!(api.ok("GET /limits").await["pauses"], listed);
+    let job = api.enqueue(json!({ "handler": "echo", "tenant": "acme" })).await;
+    let waits = json!([{ "kind": "pause", "scope": "tenant", "name": "acme", "text": "paused tenant acme" }]);
+    assert_eq!(api.ok(&format!("GET /jobs/{job}")).await["waits_for"], waits);
+    for has_changed in [true, false] {
+        assert_eq!(api.ok("DELETE /pauses?scope=tenant&name=acme").await["changed"], has_changed);
+    }
+    assert_eq!(api.outcome(&job).await["status"], "succeeded");
+
     for (age_ms, status) in [(json!(59_999), 400), (json!(60_000), 200), (json!(null), 200)] {
         let rule = json!({ "selector": "dead:queue:audit", "age_ms": age_ms });
         api.expect(status, "PUT /retention", &rule.to_string()).await;

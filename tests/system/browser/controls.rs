@@ -59,6 +59,24 @@ async fn limits_are_added_edited_and_removed() {
 }
 
 #[test_macros::actix]
+async fn tenant_is_paused_and_resumed() {
+    let mesh = node("a").start().await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.view("limits").await;
+    tab.shows("#pause-list", "No tenant or limit key is paused").await;
+    tab.press("#pause-list .bar button").await;
+    tab.write("dialog [name=name]", "acme").await;
+    tab.shows("#pause-list", "tenantacmewhen resumed").await;
+    assert_eq!(&*mesh.pauses().await.unwrap()[0].name, "acme");
+
+    tab.press("[aria-label='Resume tenant acme']").await;
+    tab.confirm("Resume tenant acme?").await;
+    tab.shows("#pause-list", "No tenant or limit key is paused").await;
+    assert_eq!(mesh.pauses().await.unwrap(), []);
+    tab.close().await;
+}
+
+#[test_macros::actix]
 async fn schedules_are_triggered_paused_and_resumed() {
     let mesh = node("a").start().await.unwrap();
     let leap_days = Schedule::cron("0 0 29 2 *").unwrap();

@@ -10,6 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, migrate};
 use meshwork_protocol::id::{FencingToken, JobId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, JobState, Permit, Terms};
+use meshwork_protocol::store::limits::pauses::PauseChange;
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget, SetLimit};
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
@@ -477,6 +478,21 @@ async fn claims_scan_neither_parked_backlogs_nor_the_rows_of_unrelated_limit_key
             "{before}, {after}: read {read}: {}",
             SERVER.ask(&t.database(), most)
         );
+    }
+}
+
+#[test_macros::actix]
+async fn claims_delete_ended_pauses_and_then_ignore_gates_again() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    for (key, time) in [("a", HOUR), ("b", 2 * HOUR)] {
+        assert_eq!(ask(&t.store, PauseGate::key(key, PauseChange::For(time))).await, Ok(true));
+    }
+    let state = "SELECT (SELECT count(*) FROM meshwork.limit_pauses), limit_scopes, limits_version FROM meshwork.store";
+    for expected in ["2|257|1", "1|257|1", "0|0|1"] {
+        claim_started(&t.store, &a, 9, 9).await;
+        assert_eq!(SERVER.ask(&t.database(), state), expected);
+        t.clock.advance(HOUR);
     }
 }
 

@@ -15,7 +15,7 @@ use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
 
-/// Part of the `Bind` message of `meshwork.exchange`, the only statement with 23 parameters.
+/// Part of the `Bind` message of `meshwork.exchange`, the only statement with 24 parameters.
 pub(super) const EXCHANGE: &str = "\0\0\x18\0\x01\0\x01\0\x01";
 
 /// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.

@@ -46,7 +46,8 @@ impl Invariant for MeshConcurrency {
             let applies =
                 transition.world.now() >= transition.world.with_jobs().store.limits_apply_at;
             for (scope, name, limit) in transition.world.limit_rules().gates(Names::of(&job.spec)) {
-                let Some(most) = limit.concurrency else { continue };
+                // A paused gate has a concurrency of 0, but lets its running jobs finish.
+                let Some(most @ 1..) = limit.concurrency else { continue };
                 let gate: Gate = (scope, name.into());
                 let overlaps = self.overlaps.entry(gate.clone()).or_default();
                 let seen = self.seen.entry((job.claim(), gate)).or_insert_with(|| {

@@ -1,4 +1,4 @@
-//! Checks that no job is claimed or started while its queue is paused.
+//! Checks that no job is claimed or started while its queue, limit key or tenant is paused.
 
 use crate::job::JobState;
 use crate::sim::store::Applied;
@@ -10,7 +10,7 @@ pub(super) struct PausedQueues;
 
 impl Invariant for PausedQueues {
     fn name(&self) -> &'static str {
-        "a paused queue stands still"
+        "no job of a paused queue, limit key or tenant starts"
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
@@ -24,6 +24,10 @@ impl Invariant for PausedQueues {
             let is_started = after.state == JobState::Running && !ran;
             if (is_started || is_given) && world.is_held_back(&change.job) {
                 return Err(format!("{} is {after:?}, and its queue is paused", change.job));
+            }
+            let table = &world.with_jobs().store.table;
+            if (is_started || is_given) && table.has_paused_gate(world.store_time(), &change.job) {
+                return Err(format!("{} is {after:?}, and its gate is paused", change.job));
             }
         }
         Ok(())

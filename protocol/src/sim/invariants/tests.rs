@@ -342,6 +342,21 @@ fn invariant_detects_a_tenant_that_exceeds_its_concurrency_limit() {
 }
 
 #[test]
+fn invariant_detects_a_job_claimed_for_a_paused_tenant() {
+    use crate::store::limits::pauses::{PauseChange, PauseGate};
+
+    let (mut world, plan) = (world(), JobPlan::default());
+    let job = world.submit(0, plan.clone());
+    world.run_for(Duration::from_millis(100));
+    let given = RowChange { job, before: None, after: Some(held(JobState::Claimed, "a", 1)) };
+    let check =
+        |world: &World| paused::PausedQueues.check_store(world, &applied(&[], vec![given.clone()]));
+    assert_eq!(check(&world), Ok(()));
+    world.pause_gate(&PauseGate::tenant(&plan.tenant, PauseChange::UntilResumed));
+    assert!(check(&world).unwrap_err().contains("its gate is paused"));
+}
+
+#[test]
 fn invariant_detects_a_job_claimed_from_a_paused_queue() {
     let mut world = world();
     let job = world.submit(0, JobPlan::default());

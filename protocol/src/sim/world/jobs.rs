@@ -22,7 +22,7 @@ use crate::sim::store::{Applied, Sabotage, StoreFaults};
 use crate::store::limits::gates::Rules;
 use crate::store::limits::rules::{Limit, LimitTarget, SetLimit};
 use crate::store::{
-    Apply, ClaimStatus, JobRow, Lookup, Register, Registered, SetPaused, StoreTime,
+    Apply, ClaimStatus, JobRow, Lookup, PauseGate, Register, Registered, SetPaused, StoreTime,
 };
 use crate::time::Instant;
 use crate::wire::datagram::{DatagramBody, DatagramWriter};
@@ -151,6 +151,19 @@ impl World {
         // do not attribute them to the next request.
         store.take_changes();
         store.limits_apply_at = applies_at;
+    }
+
+    /// Pauses or resumes a limit key or a tenant.
+    pub fn pause_gate(&mut self, request: &PauseGate) {
+        let now = self.store_time();
+        let store = &mut self.with_jobs_mut().store;
+        store.table.apply(now, request).expect("the model does as it is told");
+        // As in `set_limit`, the revoked claims do not belong to the next request.
+        store.take_changes();
+        if let Some(priority) = store.table.take_released() {
+            let nudge = Nudge::now(priority);
+            (0..self.hosts.len()).for_each(|host| self.notify(host, Notice::Nudge(nudge)));
+        }
     }
 
     /// Returns `true` while any fault affects the network, the store or a process.

@@ -57,6 +57,13 @@ pub enum WaitReason {
         /// The name of the queue.
         queue: QueueName,
     },
+    /// The job's limit key or tenant is paused.
+    Pause {
+        /// [`LimitScope::Key`] or [`LimitScope::Tenant`].
+        scope: LimitScope,
+        /// The job's limit key or tenant.
+        name: String,
+    },
     /// No node that holds a lease has the job's handler.
     Handler {
         /// The name of the handler.
@@ -161,6 +168,7 @@ impl fmt::Display for WaitReason {
             Self::SerialKey { job } => write!(f, "job {job} of its serial key"),
             Self::Debounce { job } => write!(f, "job {job} of its debounce key"),
             Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
+            Self::Pause { scope, name } => write!(f, "paused {} {name}", scope.name()),
             Self::Handler { handler } => write!(f, "a node with handler {handler}"),
             Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
             Self::Snooze { reason, .. } => match self.event() {
@@ -183,6 +191,7 @@ pub struct WaitReasons {
     pub serial_key: Option<JobId>,
     pub debounce: Option<JobId>,
     pub paused_queue: Option<QueueName>,
+    pub pauses: Vec<(LimitScope, String)>,
     pub handler: Option<HandlerName>,
     pub unserved_queue: Option<QueueName>,
     pub snooze: Option<String>,
@@ -198,6 +207,9 @@ impl WaitReasons {
         let is_for_event =
             self.postponement.is_some_and(|it| Postponement::FOR_EVENTS.contains(&it));
         let is_unreadable = self.postponement == Some(Postponement::UnreadableState);
+        // A pause closes its gate, which is not a second reason.
+        let limit = self.limit.filter(|gate| !self.pauses.contains(gate));
+        let pauses = self.pauses.into_iter().map(|(scope, name)| WaitReason::Pause { scope, name });
         let waits = [
             self.prerequisite.map(|job| WaitReason::Prerequisite { job }),
             self.serial_key.map(|job| WaitReason::SerialKey { job }),
@@ -209,9 +221,9 @@ impl WaitReasons {
             self.failure
                 .filter(|_| is_unreadable)
                 .map(|error| WaitReason::UnreadableState { error }),
-            self.limit.map(|(scope, name)| WaitReason::Limit { scope, name }),
+            limit.map(|(scope, name)| WaitReason::Limit { scope, name }),
         ];
-        let waits: Vec<WaitReason> = waits.into_iter().flatten().collect();
+        let waits: Vec<WaitReason> = pauses.chain(waits.into_iter().flatten()).collect();
         (!waits.is_empty()).then_some((job, waits))
     }
 }

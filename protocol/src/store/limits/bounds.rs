@@ -35,3 +35,6 @@ pub const RIVALS_MAX: usize = 64;
 /// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most
 /// four.
 pub const BUCKETS_FORGOTTEN_MAX: usize = 4 * CLAIM_MAX;
+
+/// The maximum number of ended pauses that one request deletes. Each request adds at most one.
+pub const PAUSES_FORGOTTEN_MAX: usize = 256;

@@ -3,5 +3,6 @@
 pub mod bounds;
 pub mod changes;
 pub mod gates;
+pub mod pauses;
 pub mod rules;
 pub mod turns;

@@ -310,13 +310,13 @@ impl Serialize for Limit {
     }
 }
 
-/// The error returned when a mesh-wide limit or its pattern is invalid.
+/// The error returned when a mesh-wide limit, its pattern or a pause is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidLimit {
     /// The concurrency, rate or burst is not between 1 and 1,000,000.
     #[error(
-        "{what} is {value}, must be 1 to {LIMIT_COUNT_MAX}; to stop jobs entirely, pause their queue"
+        "{what} is {value}, must be 1 to {LIMIT_COUNT_MAX}; to stop jobs entirely, pause their queue, tenant or limit key"
     )]
     Count {
         /// The name of the value.
@@ -344,6 +344,17 @@ pub enum InvalidLimit {
     /// The pattern has a `*` before its end.
     #[error("{0:?} is not a valid pattern; `*` is allowed only once, at the end")]
     Wildcard(String),
+    /// The name of a paused limit key or tenant is invalid, or is a pattern.
+    #[error("{name:?} cannot be paused or resumed; use {rule}")]
+    PausedName {
+        /// The beginning of the rejected name.
+        name: String,
+        /// A description of the valid names.
+        rule: &'static str,
+    },
+    /// The time of a pause is longer than 365 days.
+    #[error("the pause is {0:?}, must be at most 365 days; give no time to pause until resumed")]
+    PauseTime(Duration),
 }
 
 /// Sets or removes a rule. The caller has checked the target and the limit.

@@ -69,6 +69,13 @@ impl JobTable {
         })
     }
 
+    /// Returns `true` if the job's limit key or tenant is paused.
+    pub(crate) fn has_paused_gate(&self, now: StoreTime, job: &JobId) -> bool {
+        let Some(row) = self.seqs.get(job).map(|seq| &self.rows[seq]) else { return false };
+        let end_ms = |scope: LimitScope| self.gates.rules.pause_end(scope, scope.of(&row.spec)?);
+        LimitScope::ALL.into_iter().filter_map(end_ms).any(|ms| ms > now.monotonic_ms)
+    }
+
     /// Replaces the limit rules without updating anything that depends on them, to simulate a
     /// faulty store.
     pub(crate) fn swap_limit_rules(&mut self, rules: &mut Arc<Rules>) {

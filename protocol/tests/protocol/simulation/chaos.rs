@@ -6,6 +6,8 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Due, Prerequisite, Terms};
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, StoreFaults, World};
+use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
+use meshwork_protocol::store::limits::rules::LimitScope;
 
 use super::jobs_common::{TERM, calm, mail, ms, small, swim, unlink_some};
 
@@ -49,6 +51,16 @@ fn after(job: JobId, must_succeed: bool) -> Prerequisite {
     Prerequisite { job, must_succeed }
 }
 
+/// Sometimes pauses a limit key or a tenant for a while, or resumes it.
+fn pause_some_gate(world: &mut World, rng: &mut fastrand::Rng) {
+    let gates = [(LimitScope::Key, "k0"), (LimitScope::Key, "k2"), (LimitScope::Tenant, "slow")];
+    if let Some(&(scope, name)) = gates.get(rng.usize(..8)) {
+        let time = ms(rng.u64(..3_000));
+        let change = if rng.u32(..4) == 0 { PauseChange::Resume } else { PauseChange::For(time) };
+        world.pause_gate(&PauseGate { gate: (scope, name.into()), change });
+    }
+}
+
 /// Runs a mesh with random jobs and faults, and then stops the faults. The returned mesh may still
 /// have unfinished jobs. `prepare` runs before the first job or fault.
 pub(crate) fn chaos(seed: u64, prepare: impl FnOnce(&mut World)) -> World {
@@ -70,6 +82,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
     }
     let mut jobs = Vec::new();
+    let mut pauses = (has_limits && seed.is_multiple_of(3)).then(|| fastrand::Rng::with_seed(seed));
     for _ in 0..rng.usize(8..30) {
         let host = rng.usize(0..nodes);
         let up = world.hosts()[host].machines.is_some();
@@ -124,6 +137,9 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
                 world.start(host);
             }
             _ => {}
+        }
+        if let Some(rng) = &mut pauses {
+            pause_some_gate(&mut world, rng);
         }
         world.run_for(ms(rng.u64(0..1_000)));
     }

@@ -10,6 +10,7 @@ use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
+use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::time::Instant;
 
@@ -89,6 +90,39 @@ fn limits_hold_under_chaos() {
                 world.set_limit(LimitTarget::handler("*"), at_once(4).rate(20, SECOND));
             }
         });
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn paused_jobs_wait_without_delaying_others_and_start_when_the_pause_ends() {
+    for_seeds(12, |seed| {
+        let (change, tenant) = (PauseChange::For(5 * SECOND), "acme".parse().unwrap());
+        let (pause, paused) = match seed % 2 {
+            0 => (PauseGate::key("k", change), keyed(50)),
+            _ => (PauseGate::tenant(&tenant, change), JobPlan { tenant, ..order(50) }),
+        };
+        // In half of the runs, no rule applies to the paused jobs.
+        let pattern = if seed % 4 < 2 { "unrelated" } else { &format!("{}*", pause.gate.1) };
+        let mut world = mesh(seed, LimitTarget::new(pause.gate.0, pattern), at_once(6));
+        flood(&mut world, 200, &paused);
+        world.run_for(ms(150));
+        world.pause_gate(&pause);
+        let ends_at = world.now() + 5 * SECOND;
+        // The jobs whose starts were already stored may still begin.
+        world.run_for(SECOND);
+        let begun = begins(&world, &paused).len();
+        assert!((1..200).contains(&begun), "{begun}");
+
+        flood(&mut world, 30, &order(50));
+        world.run_for(SECOND);
+        assert_eq!(begins(&world, &order(50)).len(), 30);
+        world.run_for(4 * SECOND);
+        let resumed_at = begins(&world, &paused)[begun];
+        assert!(
+            resumed_at + ms(1) >= ends_at && resumed_at < ends_at + ms(50),
+            "{resumed_at:?}, {ends_at:?}"
+        );
         settle(&mut world);
     });
 }

@@ -23,7 +23,7 @@ const FINISHED_EVERY_MS = 15_000;
 /** @param {Wait} wait */
 function waitLine({ kind, text, job, queue, scope }) {
   const [label, url] = job ? ["Show job", jobHref(job)]
-    : kind === "limit" ? ["Show limits", href("limits", { scope })]
+    : kind === "limit" || kind === "pause" ? ["Show limits", href("limits", { scope })]
     : ["handler", "unserved_queue", "node"].includes(kind) ? ["Show nodes", href("nodes")] : [];
   return h("div", { key: text, class: "callout yellow more" },
     h("p", null, `Waits for ${text}.`),

@@ -1,4 +1,4 @@
-// The dialogs that add, edit and remove a mesh-wide limit.
+// The dialogs that add, edit and remove a mesh-wide limit, and that pause and resume a limit key or tenant.
 
 import { notice } from "./notice.js";
 import { Failure, call } from "./client.js";
@@ -8,7 +8,7 @@ import { withQuery } from "./route.js";
 import { ChangeButton } from "./session.js";
 import { capital, sentence } from "./text.js";
 
-/** @import { Done, Limit, LimitTarget } from "./model.js" */
+/** @import { Done, Limit, LimitTarget, Pause } from "./model.js" */
 
 const COUNT_MAX = 1_000_000;
 const SCOPES = ["queue", "handler", "tenant", "key"];
@@ -107,4 +107,32 @@ export function removeLimit({ scope, pattern, is_default }) {
     is_default && " This limit is a default in the program, so it returns when one of its nodes starts.");
   const onClick = () => ask({ title: `Remove the ${of}?`, verb: "Remove", isDangerous: true, run, children });
   return h(ChangeButton, { of, onClick, children: "Remove" });
+}
+
+function openPauseForm() {
+  /** @param {FormData} form */
+  async function run(form) {
+    const for_ms = form.get("for_ms") ? Number(form.get("for_ms")) * Number(form.get("unit")) : null;
+    return /** @type {Done} */ (await call("POST", "pauses", { scope: form.get("scope"), name: form.get("name"), for_ms })).done;
+  }
+  const children = [
+    h("div", { class: "fields" },
+      h("label", null, "Applies to", h("select", { name: "scope" }, ["tenant", "key"].map((value) => h("option", { value }, capital(value))))),
+      h("label", null, "Name", h("input", { name: "name", required: true, maxLength: 256, autocomplete: "off" }))),
+    h("div", { class: "fields" },
+      numberField("For", "for_ms", null, "until resumed"),
+      h("label", null, "Unit", h("select", { name: "unit" }, UNITS.map(([ms, unit]) => h("option", { value: ms, selected: unit === "minutes" }, unit))))),
+    h("p", { class: "muted" }, "No node starts a job of this tenant or limit key. Running jobs finish, and new jobs are still accepted."),
+  ];
+  ask({ title: "Pause a tenant or limit key", verb: "Pause", isRepeatable: true, run, children });
+}
+
+export const addPause = () => h(ChangeButton, { onClick: openPauseForm, children: "Add pause" });
+
+/** @param {Pause} pause */
+export function endPause({ scope, name }) {
+  const of = `${scope} ${name}`;
+  const run = async () => /** @type {Done} */ (await call("DELETE", withQuery("pauses", { scope, name }))).done;
+  const children = h("p", null, "Its due jobs can start at once, as far as their limits allow.");
+  return h(ChangeButton, { of, onClick: () => ask({ title: `Resume ${of}?`, verb: "Resume", run, children }), children: "Resume" });
 }

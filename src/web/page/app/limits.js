@@ -1,15 +1,16 @@
-// The view of mesh-wide limits.
+// The view of mesh-wide limits and pauses.
 
-import { addLimit, editLimit, period, removeLimit } from "./limit-form.js";
+import { addLimit, addPause, editLimit, endPause, period, removeLimit } from "./limit-form.js";
 import { Card, loaded } from "./parts.js";
-import { h } from "./preact.js";
+import { Fragment, h } from "./preact.js";
 import { useResource } from "./resource.js";
 import { href } from "./route.js";
 import { useIsOperator } from "./session.js";
 import { table } from "./table.js";
-import { whole } from "./text.js";
+import { span, whole } from "./text.js";
 
-/** @import { Limit } from "./model.js" */
+/** @import { Limit, Pause } from "./model.js" */
+/** @import { Resource } from "./resource.js" */
 /** @import { Route } from "./route.js" */
 /** @import { Column } from "./table.js" */
 
@@ -60,17 +61,36 @@ const columns = (bound) => [
   { title: "Busiest names", class: "wide", cell: (it) => busiest(it, bound) },
 ];
 
+/** @type {Column<Pause>[]} */
+const PAUSE_COLUMNS = [
+  { title: "Applies to", class: "name", cell: (it) => [h("small", null, it.scope), h("span", null, dueLink(it.scope, it.name, it.name))] },
+  { title: "Ends", class: "double", cell: (it) => (it.ends_in_ms == null ? "when resumed" : `in ${span(it.ends_in_ms)}`) },
+];
+
 /** @param {{ route: Route }} props */
 export function LimitsView({ route: { params } }) {
+  const isOperator = useIsOperator();
   /** @type {Column<Limit> | false} */
-  const tools = useIsOperator() && { title: "Actions", class: "tools", cell: (it) => [editLimit(it), removeLimit(it)] };
-  return h(Card, { id: "limit-list", title: "Limits", tools: addLimit() },
-    loaded(useResource("limits", EVERY_MS), (/** @type {{ limits: Limit[], cut_short: boolean }} */ { limits, cut_short }) => table({
-      label: "Limits",
-      columns: [...columns(cut_short ? "≥ " : ""), tools],
-      rows: limits,
-      key: (it) => `${it.scope} ${it.pattern}`,
-      isMarked: (it) => it.scope === params.scope && it.pattern === params.pattern,
-      empty: "No limits. A limit caps how many jobs of a queue, handler, tenant or key run or start, over all nodes together.",
+  const tools = isOperator && { title: "Actions", class: "tools", cell: (it) => [editLimit(it), removeLimit(it)] };
+  /** @type {Column<Pause> | false} */
+  const pauseTools = isOperator && { title: "Actions", class: "tools", cell: endPause };
+  /** @type {Resource<{ limits: Limit[], pauses: Pause[], cut_short: boolean }>} */
+  const listed = useResource("limits", EVERY_MS);
+  return h(Fragment, null,
+    h(Card, { id: "limit-list", title: "Limits", tools: addLimit() },
+      loaded(listed, ({ limits, cut_short }) => table({
+        label: "Limits",
+        columns: [...columns(cut_short ? "≥ " : ""), tools],
+        rows: limits,
+        key: (it) => `${it.scope} ${it.pattern}`,
+        isMarked: (it) => it.scope === params.scope && it.pattern === params.pattern,
+        empty: "No limits. A limit caps how many jobs of a queue, handler, tenant or key run or start, over all nodes together.",
+      }))),
+    listed.data && h(Card, { id: "pause-list", title: "Pauses", tools: addPause() }, table({
+      label: "Pauses",
+      columns: [...PAUSE_COLUMNS, pauseTools],
+      rows: listed.data.pauses,
+      key: (it) => `${it.scope} ${it.name}`,
+      empty: "No tenant or limit key is paused.",
     })));
 }

@@ -22,6 +22,7 @@ export type JobDetail = Schemas["JobDetail"];
 export type Limit = Schemas["Limit"];
 export type Node = Schemas["Node"];
 export type Overview = Schemas["Overview"];
+export type Pause = Schemas["Pause"];
 export type Queue = Schemas["Queue"];
 export type RelatedJob = Schemas["RelatedJob"];
 export type Schedule = Schemas["Schedule"];

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cli::jobs::{database_at, lines, run, run_ok};
 
-/// Sets, lists and removes limits. The flags `db` select a new database.
+/// Sets, lists and removes limits and pauses. The flags `db` select a new database.
 pub fn manage_limits(db: &[&str]) {
     let temp = database_at(db);
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();
@@ -59,6 +59,10 @@ pub fn manage_limits(db: &[&str]) {
         ("limits set a --burst 2", 2, "a burst needs a rate"),
         ("limits set a", 2, "--concurrency"),
         ("limits remove partner/acme", 1, "there is no limit of key partner/acme"),
+        ("pause --limit partner/*", 2, "use one exact name"),
+        ("pause --tenant acme --for 366d", 2, "must be at most 365 days"),
+        ("pause mail --for 1m", 2, "cannot be used with"),
+        ("resume --tenant acme --limit k", 2, "cannot be used with"),
         ("enqueue hook --limit a\tb", 1, "1 to 256 bytes without control characters"),
     ] {
         let (stdout, stderr, code) = run(temp.path(), &split(line));
@@ -66,5 +70,23 @@ pub fn manage_limits(db: &[&str]) {
         assert!(stderr.contains(error), "{line}: {stderr}");
     }
     assert_eq!(tell("limits remove partner/*"), "key partner/*: limit removed\n");
+    assert_eq!(lines(&tell("limits --json")).len(), 2);
+
+    assert_eq!(tell("pause --tenant acme"), "tenant acme is paused\n");
+    assert_eq!(tell("pause --tenant acme --for 1s"), "tenant acme is paused (no change)\n");
+    let paused = json!({ "scope": "key", "name": "unmatched", "paused": true, "changed": true });
+    assert_eq!(lines(&tell("pause --limit unmatched --for 90m --json")), [paused]);
+    let words = tell("limits").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        words.ends_with("key unmatched paused for 89m tenant acme paused until resumed"),
+        "{words}"
+    );
+    let pause = json!({ "pause": { "scope": "tenant", "name": "acme", "ends_in_ms": null } });
+    assert_eq!(lines(&tell("limits --json"))[3], pause);
+    let jobs = lines(&tell("jobs --json"));
+    let wait = json!({ "kind": "pause", "scope": "key", "name": "unmatched" });
+    assert_eq!(jobs.iter().filter(|job| job["waits_for"][0] == wait).count(), 1, "{jobs:?}");
+    assert_eq!(tell("resume --limit unmatched"), "key unmatched is resumed\n");
+    tell("erase --tenant acme");
     assert_eq!(lines(&tell("limits --json")).len(), 2);
 }

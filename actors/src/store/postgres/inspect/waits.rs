@@ -4,6 +4,7 @@ use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::ReadWaits;
 use meshwork_protocol::store::inspect::waits::{WaitReason, WaitReasons};
+use meshwork_protocol::store::limits::pauses::PAUSED_SCOPES;
 use tokio_postgres::Row;
 
 use crate::store::postgres::limits::rules::scope;
@@ -51,7 +52,9 @@ const WAITS: &str = "
         JOIN meshwork.handler_sets x ON x.digest = live.handlers AND x.handler = h.seq
         WHERE h.name = j.handler AND h.queue = 'default'
     ) THEN coalesce(j.queue, 'default') END AS unserved_queue,
-    CASE WHEN s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM gating) THEN s.error END AS failure, s.postponement
+    CASE WHEN s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM gating) THEN s.error END AS failure, s.postponement,
+    CASE WHEN meshwork.pause_end(0, s.limit_key) > (SELECT steady_ms FROM gating) THEN s.limit_key END AS paused_key,
+    CASE WHEN meshwork.pause_end(1, s.tenant) > (SELECT steady_ms FROM gating) THEN s.tenant END AS paused_tenant
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = u.id AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0) s
     CROSS JOIN LATERAL (SELECT handler, queue FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
@@ -74,12 +77,16 @@ impl Read for ReadWaits {
         let entry = |row: &Row| {
             let text = |at| row.try_get::<_, Option<&str>>(at);
             let unserved: Option<&str> = row.try_get("unserved_queue")?;
+            let paused: [Option<String>; 2] =
+                [row.try_get("paused_key")?, row.try_get("paused_tenant")?];
+            let pauses = PAUSED_SCOPES.into_iter().zip(paused);
             let waits = WaitReasons {
                 unserved_queue: unserved.map(QueueName::new).transpose()?,
                 prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
                 serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),
                 debounce: row.try_get::<_, Option<_>>("debounce")?.map(job_id),
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
+                pauses: pauses.filter_map(|(scope, name)| Some((scope, name?))).collect(),
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
                 failure: row.try_get("failure")?,

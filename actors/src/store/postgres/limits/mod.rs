@@ -1,3 +1,4 @@
 //! PostgreSQL's statements for mesh-wide limits.
 
+pub(super) mod pauses;
 pub(super) mod rules;

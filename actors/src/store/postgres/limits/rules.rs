@@ -9,7 +9,7 @@ use meshwork_protocol::store::limits::rules::{
 };
 use tokio_postgres::Row;
 
-use crate::store::postgres::connection::PgConnection;
+use crate::store::postgres::connection::{PgConnection, PgError};
 use crate::store::postgres::jobs::queues::{LOCK_LEASES, NUDGE};
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
@@ -87,13 +87,23 @@ impl Task for SetLimit {
             // Lock the leases only if the rule changed. Every node sets its defaults at startup,
             // and that should not block the other nodes.
             if !changed.is_empty() {
-                conn.commit(&[query!(LOCK_LEASES), query!(APPLY, scope, pattern), query!(NUDGE)])
-                    .await?;
+                apply_rule(conn, scope, pattern).await?;
             }
             Ok(!changed.is_empty())
         };
         session.transact(AccessMode::Idempotent, deadline, set).await
     }
+}
+
+/// Makes a changed rule or pause apply at once, and commits.
+pub(super) async fn apply_rule(
+    conn: &PgConnection,
+    scope: i16,
+    pattern: &str,
+) -> Result<(), PgError> {
+    conn.commit(&[query!(LOCK_LEASES), query!(APPLY, scope, pattern), query!(NUDGE)])
+        .await
+        .map(drop)
 }
 
 impl Read for ListLimits {

@@ -104,6 +104,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "LANE_LIMITS" => &0b1100,
         "KEYLESS_LIMITS" => &0b1110,
         "RATE_LIMITS" => &0b1111_0000,
+        // Bit 8 marks a store that has pauses of limit keys or tenants.
+        "HAS_PAUSES" => &0b1_0000_0000,
+        "UNTIL_RESUMED" => &limits::pauses::UNTIL_RESUMED,
+        "PAUSES_FORGOTTEN_MAX" => &limits::bounds::PAUSES_FORGOTTEN_MAX,
 
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
         "ANY_NODE" => &1,

@@ -38,9 +38,10 @@ CREATE TABLE meshwork.store (
     -- When a recently written job was last deleted, to within a second. `resume` reads it to distinguish a deletion
     -- from a lost commit.
     deleted_ms bigint NOT NULL DEFAULT 0,
-    -- Has the bit `1 << scope` if `limits` restricts that scope, and `16 << scope` if it does so with a rate.
+    -- Has the bit `1 << scope` if a rule or pause restricts that scope, `16 << scope` if a rule does so with a rate, and
+    -- 256 if `limit_pauses` has a row.
     limit_scopes integer NOT NULL DEFAULT 0,
-    -- Counts the changes to `limits`.
+    -- Counts the changes to `limits`, and the pauses that were ended early. It is 0 if there was never a rule or pause.
     limits_version bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (id)
 );
@@ -576,6 +577,17 @@ CREATE INDEX limit_prefixes ON meshwork.limits (scope, left(pattern, -1)) WHERE 
 -- Recomputes `store.limit_scopes` without reading every rule.
 CREATE INDEX limit_kinds ON meshwork.limits (scope, (rate IS NOT NULL))
     WHERE concurrency IS NOT NULL OR rate IS NOT NULL;
+
+-- The paused limit keys and tenants. Claims delete the rows of pauses that have ended.
+CREATE TABLE meshwork.limit_pauses (
+    scope integer NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    -- On the monotonic clock. 2^63 - 2 means that the pause lasts until it is resumed.
+    end_ms bigint NOT NULL,
+    PRIMARY KEY (scope, name)
+);
+-- Finds the pauses that have ended.
+CREATE INDEX pause_ends ON meshwork.limit_pauses (end_ms);
 
 -- The token buckets of rate limits, one per gate. A missing bucket is full.
 CREATE TABLE meshwork.limit_buckets (

@@ -45,6 +45,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/nodes/leases.sql"),
         include_str!("functions/flows/steps.sql"),
         include_str!("functions/limits/rules.sql"),
+        include_str!("functions/limits/pauses.sql"),
         include_str!("functions/limits/gates.sql"),
         include_str!("functions/jobs/defaults.sql"),
         include_str!("functions/jobs/expiry.sql"),

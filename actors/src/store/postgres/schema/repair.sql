@@ -30,6 +30,7 @@ BEGIN
     IF found >= 6 THEN
         -- Such tables are a copy, so this row matches no `xmin`.
         INSERT INTO meshwork.provenance (written_by) VALUES (-1);
+        PERFORM meshwork.note_pauses(false) WHERE EXISTS (SELECT FROM meshwork.limit_pauses);
     END IF;
     IF found >= 5 THEN
         UPDATE meshwork.store SET oldest = CASE found WHEN 5 THEN 4 ELSE found END;

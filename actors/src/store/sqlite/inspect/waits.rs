@@ -57,6 +57,7 @@ fn waits(row: &Row<'_>) -> rusqlite::Result<WaitReasons> {
         failure: row.get("failure")?,
         postponement: postponement(row, "postponement")?,
         limit: None,
+        pauses: Vec::new(),
         paused_queue: row.get::<_, bool>(4)?.then(|| name(row, 3, QueueName::new)).transpose()?,
         handler: row.get::<_, bool>(6)?.then(|| name(row, 5, HandlerName::new)).transpose()?,
     })
@@ -91,8 +92,9 @@ impl Operation for ReadWaits {
             else {
                 continue;
             };
-            let limit = read_names.query_row([id.as_bytes()], &mut limit)?;
-            found.extend(WaitReasons { limit, ..waits }.entry(*job));
+            let gates = |row: &Row<'_>| Ok((limit(row)?, rules.paused_gates(names(row))));
+            let (limit, pauses) = read_names.query_row([id.as_bytes()], gates)?;
+            found.extend(WaitReasons { limit, pauses, ..waits }.entry(*job));
         }
         Ok(Ok(found))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{HandlerName, Tenant};
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::jobs::claims::LISTED_TENANTS_MAX;
-use meshwork_protocol::store::limits::gates::ON_PERMIT;
+use meshwork_protocol::store::limits::pauses::UNTIL_RESUMED;
 use meshwork_protocol::store::{NextDue, Unserved, Upcoming};
 use rusqlite::Row;
 
@@ -81,7 +81,7 @@ impl Operation for NextDue {
             .connection
             .prepare_cached(NEXT_DUE)?
             .query_row([self.node.as_str()], |row| row.try_into())?;
-        let wake = (ClockKind::Monotonic, wake.filter(|ms| *ms != number(ON_PERMIT)));
+        let wake = (ClockKind::Monotonic, wake.filter(|ms| *ms < number(UNTIL_RESUMED)));
         let due = ClockKind::ALL.into_iter().zip([at, after]).chain([wake]);
         let waits = due.filter_map(|(clock, ms)| {
             let ms = u64::try_from(ms?).unwrap_or(0);

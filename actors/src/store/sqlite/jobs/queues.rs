@@ -49,6 +49,9 @@ impl Tx<'_> {
             queues.limits = self.read_limits()?;
             queues.as_of = Some(changes);
         }
+        if let Some(rules) = &mut queues.limits {
+            rules.end_pauses(self.now.monotonic_ms);
+        }
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::claims::{ClaimReport, DueJob};
-use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
+use meshwork_protocol::store::limits::bounds::{BUCKETS_FORGOTTEN_MAX, PAUSES_FORGOTTEN_MAX};
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
     ResumingFlow, ResumingFlows, Rules, Starts, WaitingJobs, Wake, first_queued,
@@ -42,7 +42,14 @@ pub(crate) const NAMES: &str = sql!("
 const BUCKET: &str =
     "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
 const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
-const ANY_FULL_BUCKET: &str = "SELECT 1 FROM limit_buckets WHERE full_at_us <= ?1";
+/// Looks for a full bucket or a pause that has ended. `?1` is in microseconds.
+const ANY_OBSOLETE: &str = "
+    SELECT 1 FROM limit_buckets WHERE full_at_us <= ?1
+    UNION ALL SELECT 1 FROM meshwork_limit_pauses WHERE end_ms <= ?1 / 1000";
+const FORGET_PAUSES: &str = "
+    DELETE FROM meshwork_limit_pauses WHERE (scope, name) IN (
+        SELECT scope, name FROM meshwork_limit_pauses INDEXED BY meshwork_pause_ends WHERE end_ms <= ?1 LIMIT ?2
+    )";
 pub(crate) const FORGET_BUCKETS: &str = "
     DELETE FROM limit_buckets WHERE (scope, name) IN (
         SELECT scope, name FROM limit_buckets INDEXED BY filling WHERE full_at_us <= ?1 LIMIT ?2
@@ -171,6 +178,12 @@ pub(crate) fn set_bucket(tx: &Tx<'_>, (scope, name): &Gate, it: Bucket) -> rusql
     tx.connection.prepare_cached(SET_BUCKET)?.execute(bucket).map(drop)
 }
 
+/// Deletes some of the pauses that have ended.
+pub(super) fn forget_pauses(tx: &Tx<'_>) -> rusqlite::Result<()> {
+    let ended = (number(tx.now.monotonic_ms), PAUSES_FORGOTTEN_MAX as i64);
+    tx.connection.prepare_cached(FORGET_PAUSES)?.execute(ended).map(drop)
+}
+
 /// Claims the jobs that `rules` admit for the node `owner`, which runs the handlers of `set`.
 pub(crate) fn claim_gated(
     tx: &Tx<'_>,
@@ -179,9 +192,10 @@ pub(crate) fn claim_gated(
     (owner, set): (i64, i64),
 ) -> rusqlite::Result<(Claimed, ClaimReport)> {
     let now_us = number(tx.now.monotonic_ms.saturating_mul(1_000));
-    if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
+    if tx.connection.prepare_cached(ANY_OBSOLETE)?.exists([now_us])? {
         let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;
         forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
+        forget_pauses(tx)?;
     }
     let mut claiming = ClaimTx { tx, request, owner, set };
     let (claimed, report) = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;

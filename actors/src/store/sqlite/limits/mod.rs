@@ -1,4 +1,5 @@
 //! SQLite's statements for mesh-wide limits.
 
 pub(super) mod gates;
+pub(super) mod pauses;
 pub(super) mod rules;

@@ -9,7 +9,7 @@ use meshwork_protocol::store::{ListLimits, SetLimit};
 use rusqlite::Row;
 
 use super::gates::{HELD_NAMES, names, set_bucket};
-use crate::store::sqlite::columns::unsigned;
+use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::queues::CHANGED;
 use crate::store::sqlite::jobs::rows::millis;
@@ -17,8 +17,10 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 const RULES: &str =
     "SELECT scope, pattern, concurrency, rate, per_ms, burst, is_default FROM limits";
-const HAS_LEFTOVERS: &str =
-    "SELECT EXISTS (SELECT 1 FROM limit_wakes) OR EXISTS (SELECT 1 FROM limit_buckets)";
+const PAUSES: &str = "SELECT scope, name, end_ms FROM meshwork_limit_pauses WHERE end_ms > ?1";
+const HAS_LEFTOVERS: &str = "
+    SELECT EXISTS (SELECT 1 FROM limit_wakes) OR EXISTS (SELECT 1 FROM limit_buckets)
+        OR EXISTS (SELECT 1 FROM meshwork_limit_pauses)";
 const SET: &str = "INSERT OR REPLACE INTO limits VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 const REMOVE: &str = "DELETE FROM limits WHERE scope = ?1 AND pattern = ?2";
 const WAKE_KEY: &str = "UPDATE limit_wakes SET at_ms = 0 WHERE limit_key = ?1";
@@ -42,26 +44,34 @@ const USES: &str = sql!("
     ) s CROSS JOIN handlers h ON h.seq = s.handler
     WHERE named IS NOT NULL OR ?2 >= 0 GROUP BY named");
 
-pub(crate) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
+fn scope(row: &Row<'_>) -> rusqlite::Result<LimitScope> {
     let number: u8 = row.get(0)?;
     let scope = LimitScope::ALL.get(usize::from(number));
-    let scope = *scope.ok_or(rusqlite::Error::IntegralValueOutOfRange(0, number.into()))?;
+    scope.copied().ok_or(rusqlite::Error::IntegralValueOutOfRange(0, number.into()))
+}
+
+pub(crate) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
     let per = row.get::<_, Option<u32>>(4)?.map(|ms| Duration::from_millis(ms.into()));
     let mut limit = Limit::new();
     limit.concurrency = row.get(2)?;
     limit.rate = row.get::<_, Option<u32>>(3)?.zip(per);
     limit.burst = row.get(5)?;
-    let target = LimitTarget::new(scope, row.get_ref(1)?.as_str()?);
+    let target = LimitTarget::new(scope(row)?, row.get_ref(1)?.as_str()?);
     Ok(SetLimit { target, limit: Some(limit), is_default: row.get(6)? })
 }
 
 impl Tx<'_> {
-    /// Reads the limit rules. Returns `None` if there are no rules, and removed rules have left
-    /// nothing to clean up.
+    /// Reads the limit rules, and the pauses that have not ended. Returns `None` if there are neither,
+    /// and earlier ones have left nothing to clean up.
     pub(crate) fn read_limits(&self) -> rusqlite::Result<Option<Arc<Rules>>> {
         let mut rules = Rules::default();
         for rule in self.connection.prepare_cached(RULES)?.query_map([], rule)? {
             rules.set(&rule?);
+        }
+        let mut pauses = self.connection.prepare_cached(PAUSES)?;
+        let mut rows = pauses.query([number(self.now.monotonic_ms)])?;
+        while let Some(row) = rows.next()? {
+            rules.set_pause((scope(row)?, row.get(1)?), unsigned(row, 2)?);
         }
         let is_in_use = !rules.is_empty()
             || self.connection.prepare_cached(HAS_LEFTOVERS)?.query_row([], |row| row.get(0))?;
@@ -92,17 +102,22 @@ impl Operation for SetLimit {
             }
             None => tx.connection.execute(REMOVE, (scope, pattern))?,
         };
-        let (wake, name) = match (self.target.scope, self.target.prefix()) {
-            (LimitScope::Key, Some(prefix)) => (WAKE_PREFIX, prefix),
-            (LimitScope::Key, None) => (WAKE_KEY, pattern),
-            _ => (WAKE_KEY, ""),
-        };
-        tx.connection.execute(wake, [name])?;
-        convert_buckets(tx, &rules, &self.target)?;
-        revoke_claims(tx, &rules, &self.target)?;
-        tx.connection.prepare_cached(CHANGED)?.execute([])?;
+        apply_rule(tx, &rules, &self.target)?;
         Ok(Ok(true))
     }
+}
+
+/// Makes the changed rule or pause of `target` apply at once.
+pub(super) fn apply_rule(tx: &Tx<'_>, rules: &Rules, target: &LimitTarget) -> rusqlite::Result<()> {
+    let (wake, name) = match (target.scope, target.prefix()) {
+        (LimitScope::Key, Some(prefix)) => (WAKE_PREFIX, prefix),
+        (LimitScope::Key, None) => (WAKE_KEY, &*target.pattern),
+        _ => (WAKE_KEY, ""),
+    };
+    tx.connection.execute(wake, [name])?;
+    convert_buckets(tx, rules, target)?;
+    revoke_claims(tx, rules, target)?;
+    tx.connection.prepare_cached(CHANGED)?.execute([]).map(drop)
 }
 
 fn convert_buckets(tx: &Tx<'_>, rules: &Rules, changed: &LimitTarget) -> rusqlite::Result<()> {

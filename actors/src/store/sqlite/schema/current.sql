@@ -528,6 +528,17 @@ CREATE TABLE limits (
     PRIMARY KEY (scope, pattern)
 ) STRICT, WITHOUT ROWID;
 
+-- The paused limit keys and tenants. Claims delete the rows of pauses that have ended.
+CREATE TABLE meshwork_limit_pauses (
+    scope INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    -- On the monotonic clock. 2^63 - 2 means that the pause lasts until it is resumed.
+    end_ms INTEGER NOT NULL,
+    PRIMARY KEY (scope, name)
+) STRICT, WITHOUT ROWID;
+-- Finds the pauses that have ended.
+CREATE INDEX meshwork_pause_ends ON meshwork_limit_pauses (end_ms);
+
 -- The token buckets of rate limits, one per gate. A missing bucket is full.
 CREATE TABLE limit_buckets (
     scope INTEGER NOT NULL,

@@ -31,3 +31,10 @@ CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due
 DROP INDEX parked;
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms) WHERE due_by = -7 AND state IN (0, 5);
 CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
+CREATE TABLE meshwork_limit_pauses (
+    scope INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    end_ms INTEGER NOT NULL,
+    PRIMARY KEY (scope, name)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX meshwork_pause_ends ON meshwork_limit_pauses (end_ms);

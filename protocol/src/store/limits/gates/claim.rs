@@ -29,6 +29,7 @@ use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, ClaimReport};
 use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
+use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
 use crate::time::micros;
@@ -55,9 +56,9 @@ pub struct Wake {
     /// The handler and queue of the jobs.
     pub lane: HandlerQueue,
     /// The limit key. A wake with an empty key has no parked jobs. It only makes nodes claim again
-    /// when the rate limit of a tenant, queue or handler has refilled.
+    /// when the rate limit of a tenant, queue or handler has refilled, or a tenant's pause has ended.
     pub key: Arc<str>,
-    /// The time by the store's monotonic clock, or [`ON_PERMIT`].
+    /// The time by the store's monotonic clock. [`UNTIL_RESUMED`] and [`ON_PERMIT`] never come.
     pub at_ms: u64,
 }
 
@@ -408,7 +409,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         };
         let key = match &reading.gate {
             (LimitScope::Key, key) => key.clone(),
-            _ if at_ms == ON_PERMIT => return,
+            _ if at_ms >= UNTIL_RESUMED => return,
             _ => "".into(),
         };
         let known = self.wakes.entry((lane, key)).or_insert(at_ms);
@@ -466,6 +467,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 
 /// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
 fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
+    if let Some(end_ms) = reading.pause_end_ms {
+        return end_ms;
+    }
     let reserved = reading.unstarted + unparked;
     // Tokens are reserved for unstarted and unparked jobs. Those jobs may never start, so recheck
     // after a bounded time.

@@ -1,11 +1,15 @@
-//! The stored limits, and the matching of names against their patterns.
+//! The stored limits and pauses, and the matching of names against their patterns.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+use indexmap::IndexMap;
 
 use crate::job::{JobSpec, Permit};
 use crate::sort::OrderBy;
-use crate::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
+use crate::store::limits::pauses::{Pause, PauseGate};
+use crate::store::limits::rules::{Gate, Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
 
 /// The limit key, tenant, queue and handler of a job, in the order of [`LimitScope::ALL`].
 #[derive(Clone, Copy, Debug)]
@@ -23,17 +27,23 @@ impl<'a> Names<'a> {
     }
 }
 
-/// All limit rules of a store.
+/// All limit rules and pauses of a store.
+///
+/// A pause applies until [`Self::end_pauses`] removes it, so a store calls that first.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     scopes: [Patterns; 4],
+    /// No pause ends before this time.
+    first_end_ms: Option<u64>,
 }
 
-/// The rules of one scope.
+/// The rules and pauses of one scope.
 #[derive(Clone, Debug, Default)]
 struct Patterns {
     exact: BTreeMap<Box<str>, LimitRule>,
     prefixes: BTreeMap<Box<str>, LimitRule>,
+    /// The monotonic time at which each pause ends.
+    paused: IndexMap<Arc<str>, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,14 +77,15 @@ impl Patterns {
 }
 
 impl Rules {
-    /// Returns `true` if there is no rule.
+    /// Returns `true` if there is no rule and no pause.
     pub fn is_empty(&self) -> bool {
         LimitScope::ALL.into_iter().all(|scope| !self.has_scope(scope))
     }
 
-    /// Returns `true` if `scope` has any rule.
+    /// Returns `true` if `scope` has any rule or pause.
     pub fn has_scope(&self, scope: LimitScope) -> bool {
-        self.scopes[scope as usize].rules().next().is_some()
+        let patterns = &self.scopes[scope as usize];
+        patterns.rules().next().is_some() || !patterns.paused.is_empty()
     }
 
     /// Returns `true` if any rule has a rate.
@@ -102,9 +113,67 @@ impl Rules {
         true
     }
 
-    /// Returns the limit of a name, or `None` if nothing restricts the name.
+    /// Applies a request, and returns whether it began, extended or ended a pause.
+    pub fn pause(&mut self, PauseGate { gate, change }: &PauseGate, now_ms: u64) -> bool {
+        let (scope, name) = gate;
+        let Some(end_ms) = change.end_ms(now_ms) else {
+            return self.scopes[*scope as usize].paused.swap_remove(name).is_some();
+        };
+        let is_later = end_ms > self.pause_end(*scope, name).unwrap_or(now_ms);
+        if is_later {
+            self.set_pause(gate.clone(), end_ms);
+        }
+        is_later
+    }
+
+    /// Sets the monotonic time until which a gate is paused.
+    pub fn set_pause(&mut self, (scope, name): Gate, end_ms: u64) {
+        self.scopes[scope as usize].paused.insert(name, end_ms);
+        self.first_end_ms = Some(self.first_end_ms.map_or(end_ms, |first| first.min(end_ms)));
+    }
+
+    /// Returns the monotonic time until which a name is paused.
+    pub fn pause_end(&self, scope: LimitScope, name: &str) -> Option<u64> {
+        self.scopes[scope as usize].paused.get(name).copied()
+    }
+
+    /// Removes the pauses whose time is over. Unless there may be one, this neither copies nor reads
+    /// the rules.
+    pub fn end_pauses(self: &mut Arc<Self>, now_ms: u64) {
+        if self.first_end_ms.is_some_and(|first| first <= now_ms) {
+            let Self { scopes, first_end_ms } = Arc::make_mut(self);
+            scopes.iter_mut().for_each(|it| it.paused.retain(|_, end_ms| *end_ms > now_ms));
+            *first_end_ms = scopes.iter().flat_map(|it| it.paused.values()).min().copied();
+        }
+    }
+
+    /// Lists the pauses by scope and name.
+    pub fn pauses(&self, now_ms: u64) -> Vec<Pause> {
+        let mut pauses = Vec::new();
+        for (scope, patterns) in LimitScope::ALL.into_iter().zip(&self.scopes) {
+            for (name, end_ms) in &patterns.paused {
+                pauses.push(Pause::new((scope, name.clone()), *end_ms, now_ms));
+            }
+        }
+        pauses.order_by(|a, b| (a.scope, &a.name).cmp(&(b.scope, &b.name)));
+        pauses
+    }
+
+    /// Lists the paused gates of a job, in the order of their scopes.
+    pub fn paused_gates(&self, names: Names<'_>) -> Vec<(LimitScope, String)> {
+        let gates =
+            self.gates(names).filter(|(scope, name, _)| self.pause_end(*scope, name).is_some());
+        gates.map(|(scope, name, _)| (scope, name.into())).collect()
+    }
+
+    /// Returns the limit of a name, or `None` if nothing restricts the name. A paused name has a
+    /// concurrency of 0, and keeps its rate.
     pub fn limit(&self, scope: LimitScope, name: &str) -> Option<Limit> {
-        let limit = self.scopes[scope as usize].matching(name)?.limit;
+        let rule = self.scopes[scope as usize].matching(name);
+        let mut limit = rule.map_or_else(Limit::new, |rule| rule.limit);
+        if self.pause_end(scope, name).is_some() {
+            limit.concurrency = Some(0);
+        }
         (limit.concurrency.is_some() || limit.rate.is_some()).then_some(limit)
     }
 

@@ -34,6 +34,8 @@ pub(super) struct GateUsage {
     pub(super) unstarted: u64,
     /// `None` if the limit has no rate, or the bucket has not been read yet.
     pub(super) tokens: Option<Tokens>,
+    /// The monotonic time until which the gate is paused.
+    pub(super) pause_end_ms: Option<u64>,
 }
 
 impl GateUsage {
@@ -108,8 +110,15 @@ impl<'a> Meter<'a> {
         positions.get(name).copied().unwrap_or_else(|| {
             let (name, at) = (Arc::<str>::from(name), self.readings.len());
             positions.insert(name.clone(), at);
-            let gate = (scope, name);
-            self.readings.push(GateUsage { gate, limit, held: 0, unstarted: 0, tokens: None });
+            let (pause_end_ms, gate) = (self.rules.pause_end(scope, &name), (scope, name));
+            self.readings.push(GateUsage {
+                gate,
+                limit,
+                held: 0,
+                unstarted: 0,
+                tokens: None,
+                pause_end_ms,
+            });
             at
         })
     }

@@ -24,6 +24,7 @@ use crate::store::model::{Apply, JobTable};
 impl Apply<OpenTurns> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &OpenTurns) -> StoreResult<Vec<OpenedTurn>> {
         self.check_live(&m.owner)?;
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let Ok(opened) = open_turns(&mut TableTurns { table: self, now, owner: &m.owner }, m);
         Ok(opened)
     }
@@ -32,6 +33,7 @@ impl Apply<OpenTurns> for JobTable {
 impl Apply<CloseTurns> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &CloseTurns) -> StoreResult<Vec<CloseOutcome>> {
         self.check_live(&m.owner)?;
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let Ok(closed) = close_turns(&mut TableTurns { table: self, now, owner: &m.owner }, m);
         Ok(closed)
     }

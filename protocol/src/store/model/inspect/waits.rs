@@ -39,6 +39,7 @@ impl JobTable {
             paused_queue: self
                 .is_paused(queue)
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
+            pauses: self.gates.rules.paused_gates(Names::of(&row.spec)),
             handler: (!has_handler).then(|| handler.clone()),
             unserved_queue: (has_handler && !self.any_live(|set| set.runs(&row.spec)))
                 .then(|| queue.cloned().unwrap_or_else(QueueName::default_queue)),
@@ -68,6 +69,7 @@ impl Apply<ReadWaits> for JobTable {
         now: StoreTime,
         m: &ReadWaits,
     ) -> StoreResult<Vec<(JobId, Vec<WaitReason>)>> {
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let mut closed = closed_gate(&self.gates.rules, self, now.monotonic_ms);
         let entry = |job: &JobId| self.waits(now, job, |names| closed(names).ok()?)?.entry(*job);
         Ok(m.jobs.iter().filter_map(entry).collect())

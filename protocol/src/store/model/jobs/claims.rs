@@ -39,6 +39,7 @@ impl JobTable {
     fn claim(&mut self, now: StoreTime, m: &ClaimDue) -> StoreResult<Claimed> {
         self.check_live(&m.owner)?;
         self.expire(now);
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let handlers = self.handlers.get(&m.owner.node).cloned().unwrap_or_default();
         self.promote(now, &handlers);
         let (claimed, report) = if self.gates.are_in_use() {

@@ -50,6 +50,7 @@ impl Apply<Insert> for JobTable {
 
 impl JobTable {
     pub(crate) fn insert_all(&mut self, now: StoreTime, m: &Insert) -> Vec<Inserted> {
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let Ok(admitted) = admit_insert(&self.gates.rules, self, m, now.monotonic_ms);
         let insert = |(job, admission)| self.insert_one(now, &m.owner, job, admission);
         let inserted: Vec<_> = m.jobs.iter().zip(admitted).map(insert).collect();

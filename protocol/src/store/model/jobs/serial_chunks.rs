@@ -18,6 +18,7 @@ impl Apply<ReadSerialChunk> for JobTable {
         now: StoreTime,
         m: &ReadSerialChunk,
     ) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let state = self.read_state(&m.key, m.known);
         let (key, mut bytes) = ((m.key.tenant.clone(), m.key.key.clone()), 0);
         let jobs = self.serial.get(&key).filter(|_| self.unwindings.holder(&key).is_none());

@@ -11,6 +11,7 @@ use crate::store::model::{Apply, JobTable};
 impl Apply<Transfer> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Transfer) -> StoreResult<Vec<Transferred>> {
         self.check_live(&m.to)?;
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let (to, floor) = (Some(m.to.node.clone()), self.token_floor);
         let moved = m.claims.iter().filter_map(|claim| {
             let mut job = self.change_unstarted(&m.from, claim, |row| {
@@ -56,6 +57,7 @@ impl JobTable {
         claims: &[Claim],
     ) -> StoreResult<Vec<ClaimedJob>> {
         self.check_live(owner)?;
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let (floor, rules) = (self.token_floor, self.gates.rules.clone());
         let renew = |row: &mut TableRow| {
             row.issue_token(floor);

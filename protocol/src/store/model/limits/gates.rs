@@ -16,9 +16,10 @@ use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, ClaimReport, DueJob, DueSet, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, ResumingFlow,
-    ResumingFlows, Rules, Starts, WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ResumingFlow, ResumingFlows, Rules,
+    Starts, WaitingJobs, Wake, first_queued,
 };
+use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
 use crate::store::model::JobTable;
@@ -79,7 +80,7 @@ impl JobTable {
     /// Returns the milliseconds until a limit may admit more jobs of these handlers.
     pub(crate) fn next_wake(&self, now: StoreTime, handlers: &HandlerSet) -> Option<u64> {
         let firsts = self.waking_lanes(handlers).filter_map(|(_, wakes)| wakes.first());
-        let at_ms = firsts.map(|(at_ms, _)| *at_ms).min().filter(|at_ms| *at_ms != ON_PERMIT)?;
+        let at_ms = firsts.map(|(at_ms, _)| *at_ms).min().filter(|at_ms| *at_ms < UNTIL_RESUMED)?;
         Some(at_ms.saturating_sub(now.monotonic_ms))
     }
 

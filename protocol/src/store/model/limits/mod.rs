@@ -1,4 +1,5 @@
 //! The model's code for mesh-wide limits.
 
 pub(super) mod gates;
+pub(super) mod pauses;
 pub(super) mod rules;

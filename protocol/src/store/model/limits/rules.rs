@@ -9,16 +9,25 @@ use crate::sort::IntoSorted;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::gates::Names;
-use crate::store::limits::rules::{LimitScope, LimitStatus, ListLimits, SetLimit};
+use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget, ListLimits, SetLimit};
 use crate::store::model::tables::jobs::TableRow;
 use crate::store::model::{Apply, JobTable};
 
 impl Apply<SetLimit> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &SetLimit) -> StoreResult<bool> {
-        if !Arc::make_mut(&mut self.gates.rules).set(m) {
-            return Ok(false);
+        self.gates.rules.end_pauses(now.monotonic_ms);
+        let has_changed = Arc::make_mut(&mut self.gates.rules).set(m);
+        if has_changed {
+            self.apply_rule(now, &m.target);
         }
-        let (rules, target) = (self.gates.rules.clone(), &m.target);
+        Ok(has_changed)
+    }
+}
+
+impl JobTable {
+    /// Makes the changed rule or pause of `target` apply at once.
+    pub(super) fn apply_rule(&mut self, now: StoreTime, target: &LimitTarget) {
+        let rules = self.gates.rules.clone();
         let is_affected = |key: &&Arc<str>| match target.scope {
             LimitScope::Key => target.matches(key),
             _ => key.is_empty(),
@@ -41,12 +50,12 @@ impl Apply<SetLimit> for JobTable {
         for seq in self.held.values().flatten().filter(is_revoked).copied().collect::<Vec<_>>() {
             self.change(seq, TableRow::release);
         }
-        Ok(true)
     }
 }
 
 impl Apply<ListLimits> for JobTable {
-    fn apply(&mut self, _: StoreTime, list: &ListLimits) -> StoreResult<Vec<LimitStatus>> {
+    fn apply(&mut self, now: StoreTime, list: &ListLimits) -> StoreResult<Vec<LimitStatus>> {
+        self.gates.rules.end_pauses(now.monotonic_ms);
         let rules = &self.gates.rules;
         let mut statuses = rules.statuses();
         for scope in LimitScope::ALL.into_iter().filter(|scope| rules.has_scope(*scope)) {

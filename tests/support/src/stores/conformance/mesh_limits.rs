@@ -22,7 +22,7 @@ fn at_once(jobs: u32) -> Limit {
     Limit::new().concurrency(jobs)
 }
 
-fn with_key(mut job: JobSpec, key: &str) -> JobSpec {
+pub(super) fn with_key(mut job: JobSpec, key: &str) -> JobSpec {
     job.terms.limit = Some(key.into());
     job
 }
@@ -31,7 +31,7 @@ fn keyed(n: u64) -> JobSpec {
     with_key(spec(n), "k")
 }
 
-fn of_tenant(n: u64, tenant: &str) -> JobSpec {
+pub(super) fn of_tenant(n: u64, tenant: &str) -> JobSpec {
     JobSpec { tenant: tenant.parse().unwrap(), ..spec(n) }
 }
 
@@ -46,16 +46,20 @@ fn scopes() -> [(LimitTarget, Maker); 3] {
     ]
 }
 
-async fn set_limit(t: &Subject, target: impl Into<LimitTarget>, limit: Option<Limit>) -> bool {
+pub(super) async fn set_limit(
+    t: &Subject,
+    target: impl Into<LimitTarget>,
+    limit: Option<Limit>,
+) -> bool {
     ask(&t.store, SetLimit { target: target.into(), limit, is_default: false }).await.unwrap()
 }
 
-async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
+pub(super) async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
     let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
     insert(&t.store, &owner("a", 1), jobs).await;
 }
 
-fn numbers(jobs: &[ClaimedJob]) -> Vec<u64> {
+pub(super) fn numbers(jobs: &[ClaimedJob]) -> Vec<u64> {
     let number =
         |job: JobId| u64::from(u32::from_be_bytes(job.as_bytes()[12..].try_into().unwrap()));
     let mut numbers: Vec<u64> = jobs.iter().map(|job| number(job.spec.id)).collect();
@@ -63,11 +67,11 @@ fn numbers(jobs: &[ClaimedJob]) -> Vec<u64> {
     numbers
 }
 
-async fn take(t: &Subject, owner: &Owner) -> Vec<u64> {
+pub(super) async fn take(t: &Subject, owner: &Owner) -> Vec<u64> {
     numbers(&claim_due(&t.store, owner, 16).await)
 }
 
-async fn run(t: &Subject, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
+pub(super) async fn run(t: &Subject, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
     let request = ClaimDue { owner: owner.clone(), max, start: max, except: Arc::default() };
     ask(&t.store, request).await.unwrap()
 }

@@ -26,6 +26,7 @@ mod mailbox;
 mod manual_retry;
 mod mesh_limits;
 mod nodes;
+mod pauses;
 mod periodic;
 mod prerequisites;
 mod queues;
@@ -396,6 +397,14 @@ cases! {
     waits {
         store_lists_every_reason_why_a_job_is_waiting,
         a_snoozed_job_is_scheduled_and_has_no_error,
+    }
+    pauses {
+        pause_holds_back_only_its_own_jobs_and_ends_on_time,
+        pause_revokes_unstarted_claims_and_lets_running_jobs_finish,
+        later_pause_extends_but_never_shortens_an_earlier_one,
+        pause_leaves_the_rule_of_its_pattern_and_the_spent_tokens_as_they_are,
+        job_waits_for_the_pauses_of_both_its_key_and_its_tenant,
+        backlog_of_a_paused_tenant_does_not_block_a_shared_limit_key,
     }
     mesh_limits {
         concurrency_limit_applies_across_all_nodes_without_delaying_unrelated_jobs,

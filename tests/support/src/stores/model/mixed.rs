@@ -12,6 +12,7 @@ use meshwork_protocol::store::flows::runs::{AddNotes, Continue, Rewind};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
 use meshwork_protocol::store::jobs::retention::requests::ListEnded;
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
+use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::nodes::relay::{PARCEL_KEPT_MS, PARCEL_RETURN_MS, SwapParcels};
@@ -25,7 +26,8 @@ use super::snapshot::{JOBS, NODES};
 use super::step::{ClaimChoice, Step};
 use super::values::{some_claim_choice, some_claims, some_owner};
 use super::workloads::{
-    actor_step, backlog_step, chain_step, debounce_step, family_step, some_claim_due, step,
+    actor_step, backlog_step, chain_step, debounce_step, family_step, some_claim_due, some_pause,
+    step,
 };
 use crate::stores::turn_requests::actor;
 use crate::stores::*;
@@ -192,6 +194,7 @@ fn record_step(ids: u64) -> BoxedStrategy<Step> {
         1 => (proptest::option::of(Just(Limit::new().concurrency(1))), any::<bool>()).prop_map(|(limit, is_default)| {
             Step::SetLimit(SetLimit { target: LimitTarget::tenant("idle"), limit, is_default })
         }),
+        1 => some_pause(vec![(LimitScope::Tenant, "idle")]),
     ]
     .boxed()
 }

@@ -17,6 +17,7 @@ mod workloads;
 use std::sync::Arc;
 
 use actix::System;
+use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -30,7 +31,7 @@ use self::step::{ClaimChoice, Step};
 use self::values::{some_claim_choice, some_job};
 use self::workloads::{
     actor_step, backlog_step, chain_step, debounce_step, family_step, flow_step, session_step,
-    some_limit, step,
+    some_limit, some_pause, step,
 };
 use crate::stores::*;
 
@@ -58,16 +59,23 @@ pub fn check_actors(open: impl AsyncFn(CrashRule) -> Subject) {
     check_sequences(open, Parking::AsTheModel, &turns, crate::sized(4, 80));
 }
 
-/// Like [`check`], but also sets mesh-wide limits.
+/// Like [`check`], but also sets mesh-wide limits, and then also pauses limit keys and tenants.
 pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Parking) {
-    check_steps(open, parking, |step| {
-        let insert = proptest::collection::vec(some_job(), 3..8)
-            .prop_map(|jobs| Step::Insert(Insert { owner: owner("b", 1), jobs }));
-        let claim = (1_usize..5, 0_usize..3).prop_map(|(max, start)| {
-            Step::Claim(ClaimDue { owner: owner("b", 1), max, start, except: Arc::default() })
-        });
-        prop_oneof![10 => step, 2 => some_limit(), 1 => insert, 3 => claim].boxed()
+    check_steps(&open, parking, with_limits);
+    check_steps(&open, parking, |step| {
+        let gates =
+            vec![(LimitScope::Key, "k/a"), (LimitScope::Key, "k/b"), (LimitScope::Tenant, "x")];
+        prop_oneof![8 => with_limits(step), 1 => some_pause(gates)].boxed()
     });
+}
+
+fn with_limits(step: BoxedStrategy<Step>) -> BoxedStrategy<Step> {
+    let insert = proptest::collection::vec(some_job(), 3..8)
+        .prop_map(|jobs| Step::Insert(Insert { owner: owner("b", 1), jobs }));
+    let claim = (1_usize..5, 0_usize..3).prop_map(|(max, start)| {
+        Step::Claim(ClaimDue { owner: owner("b", 1), max, start, except: Arc::default() })
+    });
+    prop_oneof![10 => step, 2 => some_limit(), 1 => insert, 3 => claim].boxed()
 }
 
 /// The maximum number of extra sequences that [`check_writes`] tries while some write request has

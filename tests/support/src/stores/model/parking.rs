@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::{Claim, JobState, Permit};
 use meshwork_protocol::store::limits::bounds::WAKE_FALLBACK_MS;
+use meshwork_protocol::store::limits::pauses::Pause;
 use meshwork_protocol::store::limits::rules::{LimitScope, LimitStatus};
 use meshwork_protocol::store::*;
 
@@ -22,7 +23,9 @@ pub enum Parking {
 }
 
 /// Reads the parts of a store's state that do not depend on which jobs it has parked.
-pub(super) async fn outcomes(t: &Subject) -> (Vec<JobRow>, Vec<LeaseRow>, Vec<LimitStatus>) {
+pub(super) async fn outcomes(
+    t: &Subject,
+) -> (Vec<JobRow>, Vec<LeaseRow>, Vec<LimitStatus>, Vec<Pause>) {
     let mut rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
     for row in &mut rows {
         if matches!(row.state, JobState::Scheduled | JobState::Failed) {
@@ -30,7 +33,7 @@ pub(super) async fn outcomes(t: &Subject) -> (Vec<JobRow>, Vec<LeaseRow>, Vec<Li
         }
     }
     let limits = ask(&t.store, ListLimits::EXACT).await.unwrap();
-    (rows, ask(&t.store, Leases).await.unwrap(), limits)
+    (rows, ask(&t.store, Leases).await.unwrap(), limits, ask(&t.store, ListPauses).await.unwrap())
 }
 
 /// Sends a claim to two stores that park different jobs. Returns `None` if a limit key has made them choose

@@ -182,6 +182,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::SetPaused(m) => gives_nothing!(m),
         Step::SetLimit(m) => gives_nothing!(m),
+        Step::PauseGate(m) => gives_nothing!(m),
         Step::LeaseOf(m) => gives_nothing!(m),
         Step::Unserved(of, by) => {
             let _set = both!(of);

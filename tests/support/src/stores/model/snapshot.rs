@@ -12,6 +12,7 @@ use meshwork_protocol::store::inspect::search::Walk;
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::jobs::output::{ChunkSelection, ReadOutput};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::limits::pauses::Pause;
 use meshwork_protocol::store::limits::rules::LimitStatus;
 use meshwork_protocol::store::*;
 
@@ -47,6 +48,7 @@ pub(super) type Overview = (
     Vec<(Option<JobRecord>, PrerequisitePage)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
+    Vec<Pause>,
     Vec<NodeStatus>,
 );
 
@@ -68,6 +70,7 @@ pub(super) async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overvie
         records,
         ask(&t.store, ListQueues).await.unwrap(),
         ask(&t.store, ListLimits::EXACT).await.unwrap(),
+        ask(&t.store, ListPauses).await.unwrap(),
         ask(&t.store, ListNodes).await.unwrap(),
     )
 }

@@ -63,6 +63,7 @@ pub(super) enum Step {
     Search(Vec<JobStatus>),
     SetPaused(SetPaused),
     SetLimit(SetLimit),
+    PauseGate(PauseGate),
     LeaseOf(LeaseOf),
     Unserved(HandlersOf, Unserved),
     ClaimAndReport(ClaimDue),

@@ -14,7 +14,8 @@ use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::runs::{AddNotes, Continue, Rewind};
 use meshwork_protocol::store::flows::signals::PostSignal;
-use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
+use meshwork_protocol::store::limits::pauses::PauseChange;
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -196,6 +197,18 @@ pub(super) fn some_limit() -> impl Strategy<Value = Step> {
     let limit = proptest::option::weighted(0.85, select(limits));
     (select(targets), limit, any::<bool>()).prop_map(|(target, limit, is_default)| {
         Step::SetLimit(SetLimit { target, limit, is_default })
+    })
+}
+
+/// Generates requests that pause or resume one of `gates`.
+pub(super) fn some_pause(gates: Vec<(LimitScope, &'static str)>) -> impl Strategy<Value = Step> {
+    let change = prop_oneof![
+        4 => select(vec![0, 1, 3, 9, 5_000]).prop_map(|ms| PauseChange::For(Duration::from_millis(ms))),
+        1 => Just(PauseChange::UntilResumed),
+        2 => Just(PauseChange::Resume),
+    ];
+    (select(gates), change).prop_map(|((scope, name), change)| {
+        Step::PauseGate(PauseGate { gate: (scope, name.into()), change })
     })
 }
 

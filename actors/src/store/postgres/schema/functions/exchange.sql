@@ -241,6 +241,9 @@ BEGIN
         IF me.limit_scopes & {RATE_LIMITS} > 0 AND released IS NOT NULL THEN
             PERFORM meshwork.refund(me, lists -> 'released', released);
         END IF;
+        IF me.limit_scopes & {HAS_PAUSES} > 0 AND request IS NOT NULL THEN
+            PERFORM meshwork.sweep_pauses(me.steady_ms);
+        END IF;
     END IF;
     is_live := me.is_live;
     steady_ms := me.steady_ms;

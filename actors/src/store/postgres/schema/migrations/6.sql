@@ -12,6 +12,14 @@ ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
 ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
 
+CREATE TABLE meshwork.limit_pauses (
+    scope integer NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    end_ms bigint NOT NULL,
+    PRIMARY KEY (scope, name)
+);
+CREATE INDEX pause_ends ON meshwork.limit_pauses (end_ms);
+
 CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
 
 -- The old `job_states` becomes `successes`, and the other jobs move to a new table. No statement reads a success.

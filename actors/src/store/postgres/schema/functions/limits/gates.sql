@@ -6,7 +6,7 @@
 -- Locks are taken in this order: leases, job rows, the locks of `settle`, gates, rate buckets. A
 -- transaction never waits for a lock of an earlier kind than one that it holds.
 
--- A name with a rule that restricts it. `label` is 'SCOPE NAME'. One token is added every `interval_us`.
+-- A name that a rule or pause restricts. `label` is 'SCOPE NAME'. One token is added every `interval_us`.
 -- A migration keeps this type, because a running `enqueue` may be using it.
 DO $$ BEGIN
     IF (SELECT version FROM meshwork.store) < 2 THEN
@@ -18,9 +18,12 @@ END $$;
 
 -- The planner inlines this function and the next three.
 CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
-    SELECT of_scope::text || ' ' || name, of_scope, name, l.concurrency, (l.per_ms * 1000 + l.rate - 1) / l.rate,
-        coalesce(l.burst, l.rate)
-    FROM meshwork.rule(of_scope, name) l WHERE l.concurrency IS NOT NULL OR l.rate IS NOT NULL
+    SELECT of_scope::text || ' ' || name, of_scope, name, CASE WHEN p.is_paused THEN 0 ELSE l.concurrency END,
+        (l.per_ms * 1000 + l.rate - 1) / l.rate, coalesce(l.burst, l.rate)
+    FROM (SELECT EXISTS (
+        SELECT FROM meshwork.limit_pauses p WHERE p.scope = of_scope AND p.name = $2 AND p.end_ms > meshwork.steady_ms(meshwork.unix_ms())
+    ) AS is_paused OFFSET 0) p LEFT JOIN meshwork.rule(of_scope, name) l ON true
+    WHERE p.is_paused OR l.concurrency IS NOT NULL OR l.rate IS NOT NULL
 $$;
 
 -- Returns a job's names in the scopes whose bits are set in `scopes`.
@@ -42,12 +45,12 @@ $$;
 -- need. Starts with a stamp in `pending` are not debited yet, so they count as unstarted. A flow that resumes never does.
 --
 -- If the rate is what ends the room, `token_ms` is the time of the next token after that. `wake_ms` may be up to 25 ms
--- later, so that the tokens of a high rate are claimed in batches.
+-- later, so that the tokens of a high rate are claimed in batches. For a paused gate, `wake_ms` is the end of the pause.
 CREATE OR REPLACE FUNCTION meshwork.measure(g meshwork.gate, held jsonb, pending int8range, now_ms bigint)
 RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, wake_ms bigint) LANGUAGE sql STABLE AS $$
     SELECT r.room, u.jobs >= g.concurrency, u.unstarted,
         CASE WHEN t.wait_us > 0 THEN now_ms + (t.wait_us + 999) / 1000 END,
-        CASE WHEN t.wait_us > 0 THEN
+        CASE WHEN g.concurrency = 0 THEN nullif(meshwork.pause_end(g.scope, g.name), {UNTIL_RESUMED}) WHEN t.wait_us > 0 THEN
             now_ms + (t.wait_us + greatest(least(g.burst / 2, {TOKEN_BATCH_US} / g.interval_us) - 1, 0) * g.interval_us + 999) / 1000
         END
     FROM (
@@ -254,7 +257,7 @@ BEGIN
     );
 END $$;
 
--- Makes a changed rule apply at once. The caller holds all lease locks, so no exchange is in progress.
+-- Makes a changed rule or pause apply at once. The caller holds all lease locks, so no exchange is in progress.
 --
 -- Unstarted claims are revoked, and have to pass the gate again. Spent tokens stay spent, as far as the new burst holds
 -- them, and return at the new rate.

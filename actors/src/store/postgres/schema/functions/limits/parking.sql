@@ -282,15 +282,17 @@ END $$;
 -- A backlog is checked by every claim (`check_ms` is 0) if its room can change with any job's state. Finishing,
 -- cancelling or reaping a job therefore does not have to wake anything. Such keys are at most as many as the claimed
 -- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until its
--- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once.
+-- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
+-- backlog of a paused key rests until the pause ends.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
     now_ms CONSTANT bigint := me.steady_ms;
 BEGIN
     WITH wanted AS MATERIALIZED (
-        SELECT b.*, CASE WHEN m.is_full THEN g.concurrency END AS full_at,
-            CASE WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
+        SELECT b.*, CASE WHEN m.is_full THEN nullif(g.concurrency, 0) END AS full_at,
+            CASE WHEN p.end_ms IS NOT NULL THEN p.end_ms
+                WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
@@ -300,7 +302,8 @@ BEGIN
                 ) THEN now_ms
                 ELSE now_ms + {WAKE_FALLBACK_MS}
             END AS check_ms,
-            CASE WHEN n.is_missed AND g.label = ANY (gating.contested) THEN now_ms + {RIVAL_CHECK_MS}
+            CASE WHEN p.end_ms IS NOT NULL THEN nullif(p.end_ms, {UNTIL_RESUMED})
+                WHEN n.is_missed AND g.label = ANY (gating.contested) THEN now_ms + {RIVAL_CHECK_MS}
                 WHEN g.label IS NULL OR n.is_missed THEN 0
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
             END AS wake_ms,
@@ -317,6 +320,8 @@ BEGIN
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
         CROSS JOIN LATERAL (SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed) n
+        -- Another claim may just have deleted the pause, because it has ended.
+        CROSS JOIN LATERAL (SELECT CASE WHEN g.concurrency = 0 THEN coalesce(meshwork.pause_end(0, b.key), 0) END AS end_ms) p
     ),
     changed AS MATERIALIZED (
         SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (

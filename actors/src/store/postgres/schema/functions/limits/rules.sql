@@ -1,16 +1,25 @@
 -- Looks up the rules of mesh-wide limits, and notes their changes.
 
-CREATE OR REPLACE FUNCTION meshwork.note_rules() RETURNS trigger LANGUAGE plpgsql AS $$
+-- Computes `store.limit_scopes`.
+CREATE OR REPLACE FUNCTION meshwork.restricted_scopes() RETURNS integer LANGUAGE plpgsql AS $$
 BEGIN
-    -- First, so that the next statement sees the changes of the transaction that held the row.
-    PERFORM FROM meshwork.store FOR NO KEY UPDATE;
-    UPDATE meshwork.store SET limits_version = limits_version + 1, limit_scopes = (
+    RETURN (
         SELECT coalesce(bit_or(k.bits << n.scope), 0)
         FROM generate_series(0, 3) n(scope), (VALUES (false, 1), (true, 17)) k(has_rate, bits) WHERE EXISTS (
             SELECT FROM meshwork.limits l WHERE l.scope = n.scope AND (l.rate IS NOT NULL) = k.has_rate
                 AND (l.concurrency IS NOT NULL OR l.rate IS NOT NULL) OFFSET 0
         )
+    ) | (
+        SELECT coalesce(bit_or({HAS_PAUSES} | (1 << n.scope)), 0) FROM generate_series(0, 3) n(scope)
+        WHERE EXISTS (SELECT FROM meshwork.limit_pauses p WHERE p.scope = n.scope OFFSET 0)
     );
+END $$;
+
+CREATE OR REPLACE FUNCTION meshwork.note_rules() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    -- First, so that the next statement sees the changes of the transaction that held the row.
+    PERFORM FROM meshwork.store FOR NO KEY UPDATE;
+    UPDATE meshwork.store SET limits_version = limits_version + 1, limit_scopes = meshwork.restricted_scopes();
     RETURN NULL;
 END $$;
 
