@@ -13,7 +13,7 @@ use crate::store::postgres::rows::{RowError, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
-const PAUSE: &str = "SELECT 1 WHERE meshwork.pause_gate($1::smallint, $2, $3)";
+const PAUSE: &str = "SELECT * FROM meshwork.pause_gate($1::smallint, $2, $3)";
 const LIST: &str = "
     SELECT p.scope, p.name, p.end_ms, c.steady_ms FROM meshwork.limit_pauses p, meshwork.clock() c
     WHERE p.end_ms > c.steady_ms ORDER BY p.scope, p.name";
@@ -25,7 +25,9 @@ impl Task for PauseGate {
         let for_ms = self.change.end_ms(0).map(u64::cast_signed);
         let pause = async |conn: &PgConnection| {
             let [changed] = conn.run([query!(PAUSE, scope, name, for_ms)]).await?;
-            if !changed.is_empty() {
+            if let Some(row) = changed.first()
+                && row.try_get(0)?
+            {
                 apply_rule(conn, scope, name).await?;
             }
             Ok(!changed.is_empty())

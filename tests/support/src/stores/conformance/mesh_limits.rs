@@ -81,7 +81,7 @@ async fn take_except(t: &Subject, owner: &Owner, except: ClaimFilter) -> Vec<u64
     numbers(&ask(&t.store, request).await.unwrap())
 }
 
-async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
+pub(super) async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
     let disposition = Disposition::Succeeded("null".into());
     let end =
         |job: &ClaimedJob| FinishedAttempt { claim: job.claim(), disposition: disposition.clone() };

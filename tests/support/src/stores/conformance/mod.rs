@@ -405,6 +405,7 @@ cases! {
         pause_leaves_the_rule_of_its_pattern_and_the_spent_tokens_as_they_are,
         job_waits_for_the_pauses_of_both_its_key_and_its_tenant,
         backlog_of_a_paused_tenant_does_not_block_a_shared_limit_key,
+        urgent_job_of_a_paused_tenant_does_not_block_a_shared_limit_key,
     }
     mesh_limits {
         concurrency_limit_applies_across_all_nodes_without_delaying_unrelated_jobs,

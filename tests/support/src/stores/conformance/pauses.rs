@@ -9,7 +9,7 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
-use super::mesh_limits::{numbers, of_tenant, run, set_limit, store, take, with_key};
+use super::mesh_limits::{complete, numbers, of_tenant, run, set_limit, store, take, with_key};
 use crate::stores::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -159,4 +159,21 @@ pub(super) async fn backlog_of_a_paused_tenant_does_not_block_a_shared_limit_key
         assert_eq!(numbers(&run(&t, &a, 9).await), [n]);
         assert_eq!(finish(&t.store, vec![succeeded(n, 1)]).await, [true]);
     }
+}
+
+pub(super) async fn urgent_job_of_a_paused_tenant_does_not_block_a_shared_limit_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", Some(Limit::new().concurrency(1))).await;
+    let job = |n, tenant| with_key(of_tenant(n, tenant), "k");
+    store(&t, (0..300).map(|n| job(n, "acme")).chain([job(300, "zeta")])).await;
+    let running = run(&t, &a, 16).await;
+    store(&t, [JobSpec { priority: 1, ..job(301, "acme") }]).await;
+    assert_eq!(take(&t, &a).await, [0; 0]);
+    pause(&t, LimitScope::Tenant, "acme", UntilResumed).await;
+    complete(&t, &running).await;
+    let mut taken = Vec::new();
+    for _ in 0..4 {
+        taken.extend(take(&t, &a).await);
+    }
+    assert_eq!(taken, [300]);
 }

@@ -192,6 +192,7 @@ $$;
 -- Offers jobs of the backlogs that were found, as many as their keys have room for, and gives them the caller's affinity. It
 -- begins with the tenant whose turn it is, and passes over up to 256 jobs of a backlog that the claim could not take for
 -- another reason. Jobs whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
+-- Those of a paused tenant leave the backlog, or they could fill its first 256 places until the pause ends.
 CREATE OR REPLACE FUNCTION meshwork.unpark(
     me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
 ) LANGUAGE plpgsql AS $$
@@ -230,11 +231,12 @@ BEGIN
             CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds) t WHERE n.jobs > 0
         ),
         firsts AS MATERIALIZED (
-            SELECT s.*, b.is_gated FROM b CROSS JOIN LATERAL (
+            SELECT s.*, b.is_gated AND NOT s.is_paused AS is_gated FROM b CROSS JOIN LATERAL (
                 WITH ahead AS MATERIALIZED (
                     SELECT *, b.is_gated AND (
                         gating.rooms -> ('1 ' || s.tenant) = '0' OR gating.rooms -> ('2 ' || s.queue) = '0'
-                    ) IS TRUE AS is_closed FROM (
+                    ) IS TRUE AS is_closed,
+                    (me.limit_scopes & {HAS_PAUSES} > 0 AND meshwork.pause_end(1, s.tenant) > me.steady_ms) IS TRUE AS is_paused FROM (
                         SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue
                         FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.jobs + 256) s
                     ) s
@@ -243,7 +245,8 @@ BEGIN
                         OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR (request -> 'queues') ? s.queue
                     ) IS NOT TRUE
                 )
-                SELECT * FROM ahead WHERE NOT is_closed UNION ALL SELECT * FROM ahead WHERE is_closed LIMIT b.jobs
+                (SELECT * FROM ahead WHERE NOT (is_closed OR is_paused) UNION ALL SELECT * FROM ahead WHERE is_closed AND NOT is_paused LIMIT b.jobs)
+                UNION ALL SELECT * FROM ahead WHERE is_paused
             ) s
         ),
         free AS MATERIALIZED (

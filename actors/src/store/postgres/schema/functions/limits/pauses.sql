@@ -34,9 +34,10 @@ BEGIN
     END IF;
 END $$;
 
--- Pauses a gate for at least `for_ms`, or resumes it if that is null. Returns whether a pause has begun, was extended or has
--- ended. If so, the caller has to call `apply_rule`.
-CREATE OR REPLACE FUNCTION meshwork.pause_gate(of_scope integer, of_name text, for_ms bigint) RETURNS boolean LANGUAGE plpgsql
+-- Pauses a gate for at least `for_ms`, or resumes it if that is null. Returns no row unless a pause has begun, was
+-- extended or has ended. The row says whether the caller has to call `apply_rule`, which stalls all nodes. Extending a pause
+-- that is not about to end needs none, because the gate has no claims to revoke. So a burst of refusals stalls them once.
+CREATE OR REPLACE FUNCTION meshwork.pause_gate(of_scope integer, of_name text, for_ms bigint) RETURNS SETOF boolean LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
 DECLARE
     now_ms bigint;
@@ -49,13 +50,14 @@ BEGIN
     IF for_ms IS NULL THEN
         DELETE FROM meshwork.limit_pauses p WHERE p.scope = of_scope AND p.name = of_name;
         PERFORM meshwork.note_pauses(old_ms > now_ms);
-        RETURN old_ms > now_ms;
+        RETURN QUERY SELECT true WHERE old_ms > now_ms;
+        RETURN;
     END IF;
     new_ms := least(meshwork.after(now_ms, for_ms), {UNTIL_RESUMED});
     IF new_ms > old_ms THEN
         INSERT INTO meshwork.limit_pauses (scope, name, end_ms) VALUES (of_scope, of_name, new_ms)
         ON CONFLICT (scope, name) DO UPDATE SET end_ms = excluded.end_ms;
         PERFORM meshwork.note_pauses(false);
+        RETURN NEXT old_ms < now_ms + 250;
     END IF;
-    RETURN new_ms > old_ms;
 END $$;
