@@ -108,6 +108,7 @@ fn run(command: Command) -> ExitCode {
         Command::Actors(args) => cli::jobs::actors::run_actors(&args),
         Command::Singletons(args) => cli::jobs::singletons::run_singletons(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
+        Command::Update(args) => cli::jobs::update::run(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
         Command::Erase(args) => cli::jobs::erase::run(&args),
         Command::Retention(args) => cli::jobs::retention::run(&args),

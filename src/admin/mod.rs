@@ -5,6 +5,7 @@
 //! | Find jobs | [`Mesh::search`](crate::MeshHandle::search) | pages of [`FoundJob`] |
 //! | Read everything about one job | [`Mesh::job_details`](crate::MeshHandle::job_details) | [`JobDetails`] |
 //! | Check the states of many known ids | [`Mesh::lookup`](crate::MeshHandle::lookup) | a [`JobRow`] each |
+//! | Change a priority, queue or start time | [`Mesh::update_jobs`](crate::MeshHandle::update_jobs) | [`BulkProgress`] |
 //! | See the backlog | [`Mesh::queues`](crate::MeshHandle::queues) | a [`QueueStatus`] each |
 //!
 //! A [`Client`](crate::Client) has the same methods. [`JobStatus`] is the status that searches and the
@@ -34,11 +35,12 @@ pub use meshwork_protocol::job::JobState;
 pub use meshwork_protocol::job::obstacle::Obstacle;
 pub use meshwork_protocol::store::erasure::{EraseError, Erased};
 pub use meshwork_protocol::store::inspect::search::{
-    BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
+    BadCursor, BulkProgress, FoundJob, JobQuery, SearchCursor, SearchPage, SkippedJob,
 };
 pub use meshwork_protocol::store::inspect::status::{JobStatus, UnknownStatus};
 pub use meshwork_protocol::store::inspect::waits::WaitReason;
 pub use meshwork_protocol::store::jobs::attempts::AttemptRecord;
+pub use meshwork_protocol::store::jobs::update::JobUpdate;
 pub use meshwork_protocol::store::nodes::recovery::Charges;
 pub use meshwork_protocol::store::{
     AttemptError, Counts, JobDetails, JobRow, JobSummary, QueueStatus, UnservedHandler,

@@ -1,7 +1,9 @@
-//! The methods of [`MeshHandle`] that search jobs, run them early and delete them.
+//! The methods of [`MeshHandle`] that search jobs, update them, run them early and delete them.
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::{BulkAction, JobQuery, SearchCursor, SearchPage, StoreError};
+use meshwork_protocol::store::{
+    BulkAction, BulkProgress, JobQuery, JobUpdate, SearchCursor, SearchPage, StoreError,
+};
 
 use crate::MeshHandle;
 
@@ -79,6 +81,84 @@ impl MeshHandle {
     /// ```
     pub async fn run_now(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         self.backend.admin()?.apply_all(BulkAction::RunNow, jobs).await
+    }
+
+    /// Changes the priority, queue or start time of jobs that are due, scheduled or retrying.
+    ///
+    /// Each job gets all of the new values or none. It keeps its attempts, its expiry, its
+    /// prerequisites and its turn in its serial key. A node that has claimed the job loses that
+    /// claim. A job that has the values already counts as changed.
+    ///
+    /// The result gives the reason for each skipped job, and has no cursor. These jobs are skipped:
+    ///
+    /// - running, finished and unknown jobs, the messages and timers of actors, and debounced jobs
+    ///   that a newer one has replaced
+    /// - if the update has a start time: debounced jobs, halted flows, flows that have stored a
+    ///   step, and jobs that would expire first
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if a store request fails. Some of the jobs may have been updated, and
+    /// it is safe to call this again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::admin::JobUpdate;
+    ///
+    /// # async fn example(mesh: &meshwork::Mesh, job: meshwork::JobId) -> Result<(), meshwork::StoreError> {
+    /// let done = mesh.update_jobs(vec![job], &JobUpdate::new().priority(10)).await?;
+    /// for skipped in done.skipped_jobs {
+    ///     println!("{} keeps its priority: {:?}", skipped.id, skipped.reason);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn update_jobs(
+        &self,
+        jobs: Vec<JobId>,
+        update: &JobUpdate,
+    ) -> Result<BulkProgress, StoreError> {
+        let (admin, action) = (self.backend.admin()?, BulkAction::Update(update));
+        let mut progress = BulkProgress::default();
+        progress.add(&jobs, &admin.apply_all(action, jobs.clone()).await?);
+        // The changes are committed, so they are reported even if the reasons cannot be read.
+        admin.explain_progress(action, &mut progress).await.unwrap_or_default();
+        Ok(progress)
+    }
+
+    /// Like [`update_jobs`](Self::update_jobs), for the waiting jobs that match `query`.
+    ///
+    /// A call works for about a second. Pass `None` as `cursor` at first, and then
+    /// [`BulkProgress::next`] until that is `None`. A delay counts from the first call, and jobs that
+    /// are enqueued after it are left alone. Jobs that have the new values already are not counted.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if a store request fails. Some of the jobs may have been updated, and
+    /// it is safe to call this again with the same cursor.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use meshwork::admin::{JobQuery, JobUpdate};
+    ///
+    /// # async fn example(mesh: &meshwork::Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut query = JobQuery::default();
+    /// query.tenant = Some("acme".parse()?);
+    /// let update = JobUpdate::new().priority(-1);
+    /// let mut progress = mesh.update_matching(&query, &update, None).await?;
+    /// while progress.next.is_some() {
+    ///     progress = mesh.update_matching(&query, &update, progress.next).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn update_matching(
+        &self,
+        query: &JobQuery,
+        update: &JobUpdate,
+        cursor: Option<SearchCursor>,
+    ) -> Result<BulkProgress, StoreError> {
+        self.backend.admin()?.update_matching(query, update, cursor).await
     }
 
     /// Deletes jobs with their results, errors and steps, and returns the ids of the deleted jobs.

@@ -95,6 +95,7 @@ pub(crate) enum Command {
     Dead(DeadArgs),
     Retry(RetryArgs),
     Cancel(CancelArgs),
+    Update(crate::cli::jobs::args::UpdateArgs),
     Signal(crate::cli::jobs::signal::SignalArgs),
     Actor(crate::cli::jobs::actor::ActorArgs),
     Actors(crate::cli::jobs::actors::ActorsArgs),

@@ -48,6 +48,9 @@ fn tip(command: &str) -> Option<&'static str> {
             "this takes job ids, which `meshwork jobs` finds by --unique, --handler or --queue; to \
              stop a queue, use `meshwork pause QUEUE`"
         }
+        "update" => {
+            "this takes job ids; for many jobs, use --all with --tenant, --handler or --queue"
+        }
         "dead" => "to filter, use --handler or --queue; for one job, use `meshwork jobs ID`",
         "prune" => "this deletes finished jobs by age; to stop a job, use `meshwork cancel ID`",
         "queues" => {

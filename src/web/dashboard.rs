@@ -104,7 +104,7 @@ impl Shared {
     /// Applies `action` to `jobs`, and returns those that it has changed.
     pub(super) async fn apply(
         &self,
-        action: BulkAction,
+        action: BulkAction<'_>,
         jobs: Vec<JobId>,
     ) -> StoreResult<Vec<JobId>> {
         let changed = match action {

@@ -6,7 +6,7 @@ const FRONT_ENDS: [&str; 6] =
     ["src/actors/", "src/cli/", "src/client/", "src/handle/", "src/node/handle/", "src/web/"];
 
 /// The store requests that implement operators' actions.
-const REQUESTS: [&str; 9] = [
+const REQUESTS: [&str; 10] = [
     "Cancel",
     "CancelUnstarted",
     "Delete",
@@ -16,6 +16,7 @@ const REQUESTS: [&str; 9] = [
     "RunNow",
     "SetLimit",
     "SetPaused",
+    "UpdateJobs",
 ];
 
 #[test]

@@ -208,6 +208,11 @@ fn migrate_requires_the_shared_file_flag_for_an_application_database() {
 }
 
 #[test]
+fn waiting_jobs_are_updated_by_id_and_by_filter() {
+    meshwork_test_support::cli::update::update_jobs(&[]);
+}
+
+#[test]
 fn jobs_can_be_searched_by_text_and_made_to_run_immediately() {
     let temp = tempfile::tempdir().unwrap();
     search_and_run_now(temp.path().join("jobs.db").to_str().unwrap());

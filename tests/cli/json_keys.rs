@@ -42,6 +42,8 @@ fn json_keys_match_golden_file() {
         ("resume", &["resume", "mail"]),
         ("cancel", &["cancel", &job(12)]),
         ("retry ID", &["retry", &job(12)]),
+        ("update ID", &["update", &job(12), "--set-priority", "1"]),
+        ("update --all", &["update", "--all", "--tenant", "nobody", "--set-priority", "1"]),
         ("retry --dead", &["retry", "--dead"]),
         ("prune", &["prune", "--older-than", "1d"]),
         ("enqueue", &["enqueue", "echo", "1"]),

@@ -1,5 +1,5 @@
-//! Retries, cancels, deletes and runs jobs. Bulk changes are split into batches, so that the store
-//! has time for other work.
+//! Retries, cancels, deletes, updates and runs jobs. Bulk changes are split into batches, so that the
+//! store has time for other work.
 //!
 //! A bulk action keeps no state except its cursor, so successive calls can go to different nodes.
 
@@ -17,13 +17,15 @@ use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::jobs::update::UpdateRefusal;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
-    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
-    JobQuery, JobRow, JobStatus, JobSummary, ReadBursts, ReadWaits, RetryJobs, RunNow,
-    SearchCursor, StoreError, StoreResult,
+    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, CheckUpdate, Delete,
+    FoundJob, JobQuery, JobRow, JobStatus, JobSummary, JobUpdate, ReadBursts, ReadHorizon,
+    ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError, StoreResult, UpdateJobs,
 };
 use meshwork_protocol::wire::hint::Hint;
+use meshwork_protocol::wire::nudge::Nudge;
 
 use super::Admin;
 use crate::jobs::detached::origin;
@@ -33,6 +35,10 @@ use crate::request::enqueue::{EnqueueError, UntypedEnqueue};
 
 /// The time after which one call of a bulk action returns, so that its caller can show progress.
 const BULK_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The nudge after an update. Unlike [`Nudge::WAKE`], one with a delay also makes a node read again when
+/// its next job is due.
+const RESCHEDULED: Nudge = Nudge { due_in: Duration::from_millis(1), ..Nudge::WAKE };
 
 const CHANGING: &str = "it was being changed by another request; try again";
 
@@ -51,13 +57,16 @@ pub struct Skipped {
 
 impl Admin<'_> {
     /// Applies `action` to `jobs` in one batch, and returns the jobs that changed.
-    pub async fn apply(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+    pub async fn apply(self, action: BulkAction<'_>, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let changed = match (action, self.node) {
             (BulkAction::Retry, _) => {
                 let futile = self.futile_retries(&jobs).await?;
                 self.requeue(jobs.into_iter().filter(|job| !futile.contains(job)).collect()).await?
             }
             (BulkAction::RunNow, _) => self.run_now(jobs).await?,
+            (BulkAction::Update(update), _) => {
+                self.store.call(UpdateJobs { jobs, update: update.clone() }).await?
+            }
             (BulkAction::Cancel, Some(node)) => {
                 node.cancel.send(CancelJobs(jobs)).await.unwrap_or(Err(StoreError::Stopped))?
             }
@@ -71,8 +80,11 @@ impl Admin<'_> {
                 self.store.call(Delete { jobs }).await?
             }
         };
-        if matches!(action, BulkAction::Retry | BulkAction::RunNow) && !changed.is_empty() {
-            self.wake();
+        match action {
+            _ if changed.is_empty() => {}
+            BulkAction::Retry | BulkAction::RunNow => self.wake(),
+            BulkAction::Update(_) => self.nudge_all(RESCHEDULED),
+            BulkAction::Cancel | BulkAction::Delete => {}
         }
         Ok(changed)
     }
@@ -147,13 +159,17 @@ impl Admin<'_> {
 
     /// Applies `action` to `jobs` in batches with pauses between them, and returns the jobs that
     /// changed.
-    pub async fn apply_all(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
+    pub async fn apply_all(
+        self,
+        action: BulkAction<'_>,
+        jobs: Vec<JobId>,
+    ) -> StoreResult<Vec<JobId>> {
         Self::in_batches(action, jobs, |jobs| self.apply(action, jobs)).await
     }
 
     /// Like [`apply_all`](Self::apply_all), but calls `change` to apply each batch.
     pub async fn in_batches<F: Future<Output = StoreResult<Vec<JobId>>>>(
-        action: BulkAction,
+        action: BulkAction<'_>,
         jobs: Vec<JobId>,
         change: impl Fn(Vec<JobId>) -> F,
     ) -> StoreResult<Vec<JobId>> {
@@ -176,12 +192,15 @@ impl Admin<'_> {
     /// time of the first call, or of the count that produced `cursor`. Jobs accepted after the
     /// cutoff are skipped. A query for finished jobs also skips jobs that finished after the
     /// cutoff. A retry skips the jobs that have used their only attempt.
-    pub async fn apply_to_query(
+    ///
+    /// An update can move a job to a later part of the search. It therefore ignores the jobs that
+    /// have the new values already, and counts them neither as changed nor as skipped.
+    pub async fn apply_to_query<F: Future<Output = StoreResult<Vec<JobId>>>>(
         self,
-        action: BulkAction,
+        action: BulkAction<'_>,
         query: &JobQuery,
         cursor: Option<SearchCursor>,
-        change: impl AsyncFn(Vec<JobId>) -> StoreResult<Vec<JobId>>,
+        change: impl Fn(Vec<JobId>) -> F,
     ) -> StoreResult<BulkProgress> {
         let began = Instant::now();
         let mut walk = Walk::for_action(action, query, self.or_start(cursor).await?);
@@ -199,6 +218,10 @@ impl Admin<'_> {
                     jobs.push(hit.summary.id);
                 }
             }
+            if let BulkAction::Update(update) = action {
+                let checked = self.check_update(update, jobs.clone()).await?;
+                jobs.retain(|job| checked.get(job) != Some(&Ok(false)));
+            }
             if !jobs.is_empty() {
                 progress.add(&jobs, &change(jobs.clone()).await?);
             }
@@ -212,6 +235,39 @@ impl Admin<'_> {
         }
         progress.next = walk.cursor();
         Ok(progress)
+    }
+
+    /// Applies `update` to the jobs of `query` as [`apply_to_query`](Self::apply_to_query) does, and
+    /// explains the skipped ones. A delay counts from the cutoff, so that all calls set the same time.
+    pub async fn update_matching(
+        self,
+        query: &JobQuery,
+        update: &JobUpdate,
+        cursor: Option<SearchCursor>,
+    ) -> StoreResult<BulkProgress> {
+        let now = self.store.call(ReadHorizon).await?;
+        let cursor = cursor.unwrap_or(SearchCursor::start(now));
+        let began_ms = cursor.began_ms().min(now.at_ms).max(0).unsigned_abs();
+        let update = update.clone().counted_from(began_ms);
+        let action = BulkAction::Update(&update);
+        let change = |jobs| self.apply(action, jobs);
+        let mut progress = self.apply_to_query(action, query, Some(cursor), change).await?;
+        // The changes are committed, so they are reported even if the reasons cannot be read.
+        self.explain_progress(action, &mut progress).await.unwrap_or_default();
+        Ok(progress)
+    }
+
+    /// Returns whether `update` would change each of `jobs` that is waiting, or why it may not.
+    pub async fn check_update(
+        self,
+        update: &JobUpdate,
+        jobs: Vec<JobId>,
+    ) -> StoreResult<HashMap<JobId, Result<bool, UpdateRefusal>>> {
+        if jobs.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let check = CheckUpdate(UpdateJobs { jobs, update: update.clone() });
+        Ok(self.store.call(check).await?.into_iter().collect())
     }
 
     /// Returns `jobs`, followed by the debounced jobs that they replaced. A replaced job is
@@ -231,7 +287,7 @@ impl Admin<'_> {
     /// Returns why `action` skipped each of `jobs`. Unknown jobs are omitted.
     pub async fn explain(
         self,
-        action: BulkAction,
+        action: BulkAction<'_>,
         jobs: &[JobId],
     ) -> StoreResult<HashMap<JobId, Skipped>> {
         let (found, mut refusals) = (self.resolve(jobs).await?, HashMap::new());
@@ -241,6 +297,12 @@ impl Admin<'_> {
             refusals.extend(futile.map(|job| (job, RetryRefusal::StandingFailure)));
             refusals.extend(self.store.call(CheckRetry { jobs }).await?);
         }
+        let updates = match action {
+            BulkAction::Update(update) => {
+                self.check_update(update, found.iter().map(|(_, job)| job.id).collect()).await?
+            }
+            _ => HashMap::new(),
+        };
         let mut skipped = HashMap::new();
         for (id, job) in found {
             let (state, refusal) = (job.state, refusals.get(&job.id).copied());
@@ -260,6 +322,15 @@ impl Admin<'_> {
                 }
                 (BulkAction::Retry | BulkAction::Cancel, _) => CHANGING.into(),
                 (BulkAction::RunNow | BulkAction::Delete, _) => self.obstacle(action, &job).await?,
+                (BulkAction::Update(_), _) => match (updates.get(&job.id), job.status) {
+                    (Some(Err(refusal)), _) => refusal.to_string(),
+                    (_, JobStatus::Running) => {
+                        "it is running; only waiting jobs can be updated".into()
+                    }
+                    (_, JobStatus::Succeeded) => "it has succeeded".into(),
+                    (_, status) if has_failed => format!("it is {status}; retry it first"),
+                    _ => CHANGING.into(),
+                },
             };
             skipped.insert(id, Skipped { state, is_halted: job.halted, refusal, reason });
         }
@@ -269,7 +340,7 @@ impl Admin<'_> {
     /// Adds the missing reasons to the skipped jobs of `progress`.
     pub async fn explain_progress(
         self,
-        action: BulkAction,
+        action: BulkAction<'_>,
         progress: &mut BulkProgress,
     ) -> StoreResult<()> {
         let mut unexplained: Vec<_> =
@@ -286,7 +357,7 @@ impl Admin<'_> {
     }
 
     /// Returns why a job cannot be run now, or be deleted.
-    async fn obstacle(self, action: BulkAction, job: &FoundJob) -> StoreResult<String> {
+    async fn obstacle(self, action: BulkAction<'_>, job: &FoundJob) -> StoreResult<String> {
         if (action, job.status) == (BulkAction::RunNow, JobStatus::Scheduled)
             && let Some(wait) = self.awaiting_events(vec![job.id]).await?.get(&job.id)
         {

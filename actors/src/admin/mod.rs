@@ -20,6 +20,7 @@ mod singletons;
 mod traces;
 
 use actix::Recipient;
+use meshwork_protocol::wire::nudge::Nudge;
 
 pub use self::changes::Skipped;
 pub use self::controls::{LimitError, QueueError};
@@ -46,7 +47,7 @@ pub struct LocalNode {
     pub cancel: Recipient<CancelJobs>,
     /// Nudges all nodes after jobs have become due. Set only if the store cannot notify the nodes
     /// itself.
-    pub wake: Option<Box<dyn Fn() + Send + Sync>>,
+    pub wake: Option<Box<dyn Fn(Nudge) + Send + Sync>>,
 }
 
 impl<'a> Admin<'a> {
@@ -61,8 +62,12 @@ impl<'a> Admin<'a> {
     }
 
     fn wake(self) {
+        self.nudge_all(Nudge::WAKE);
+    }
+
+    fn nudge_all(self, nudge: Nudge) {
         if let Some(wake) = self.node.and_then(|node| node.wake.as_ref()) {
-            wake();
+            wake(nudge);
         }
     }
 }

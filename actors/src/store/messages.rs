@@ -45,6 +45,7 @@ use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::jobs::update::{CheckUpdate, UpdateJobs};
 use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::nodes::reports::{
@@ -391,6 +392,8 @@ store_handle! {
     run_now: RunNow,
     cancel_unstarted: CancelUnstarted,
     delete: Delete,
+    update: UpdateJobs,
+    check_update: CheckUpdate,
     read: ReadJob,
     options: ReadOptions,
     prerequisites: ReadPrerequisites,

@@ -53,7 +53,8 @@ pub fn schedule_origin() -> NodeId {
     NodeId::new(SCHEDULE_ORIGIN).expect("visible text")
 }
 
-/// The immutable description of a job, fixed when the job is accepted.
+/// The description of a job. It is fixed while a node holds the job, because an
+/// [update](crate::store::UpdateJobs) revokes the claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
     /// The unique id of the job.

@@ -254,6 +254,22 @@ impl From<&JobSpec> for EnqueueOptions {
     }
 }
 
+/// Parses a duration as the option `delay` does.
+///
+/// # Errors
+/// Returns a message that names the expected format.
+pub fn parse_delay(text: &str) -> Result<Duration, String> {
+    Value::read(text.to_owned())
+}
+
+/// Parses a timestamp as the option `at` does.
+///
+/// # Errors
+/// Returns a message that names the expected format.
+pub fn parse_start(text: &str) -> Result<SystemTime, String> {
+    Value::read(text.to_owned())
+}
+
 fn split(due: Option<Due>) -> (Option<Duration>, Option<SystemTime>) {
     match due {
         None => (None, None),

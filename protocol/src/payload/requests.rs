@@ -53,6 +53,7 @@ without_payloads! {
     store::Scan, store::Describe, store::ReadHorizon, store::ReadOptions, store::ReadWaits,
     store::Route, store::Start, store::Unstart, store::NoteProgress, store::Retake, store::Release,
     store::Cancel, store::RunNow, store::CancelUnstarted, store::Delete,
+    store::UpdateJobs, store::CheckUpdate,
     store::RetryJobs, store::CheckRetry, store::CancelledDependants, store::ReadBursts,
     store::NextDue, store::Unserved, store::CountJobs, store::Prune, store::Shrink,
     store::SetPaused, store::WasQueueUsed, store::ListQueues, store::SetLimit, store::ListLimits,

@@ -1,15 +1,16 @@
 //! Defines the flags and help text of the commands that manage the jobs in a store.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::options::{parse_delay, parse_start};
 use meshwork_protocol::store::inspect::search::WaitFilter;
 
 use crate::admin::{JobQuery, JobState, JobStatus};
@@ -149,7 +150,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "top_level", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = FILTERS, conflicts_with = "limit")]
     pub(crate) id: Option<JobId>,
 
     /// Print the job's output as it arrives, and then its outcome. Exits with 1 unless the job succeeds
@@ -160,46 +161,13 @@ pub(crate) struct JobsArgs {
     #[arg(long, value_name = "FIELD,..", requires = "follow", value_delimiter = ',')]
     pub(crate) redact: Vec<String>,
 
-    /// Only jobs with this routing key
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) key: Option<String>,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
 
-    /// Only jobs with these statuses, as `meshwork queues` counts them: due, scheduled, running, retrying,
-    /// succeeded, dead, cancelled. Waiting jobs are listed by handler and queue, unless you add --newest-first
-    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
-    pub(crate) status: Vec<JobStatus>,
-
-    /// List newest first, and miss no job whose status changes meanwhile. Slow in a large database
+    /// List newest first, and miss no job whose status changes meanwhile. Slow in a large database.
+    /// Without this, --status lists waiting jobs by handler and queue
     #[arg(long, requires = "status")]
     pub(crate) newest_first: bool,
-
-    /// Only jobs with this unique key
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) unique: Option<String>,
-
-    /// Only jobs whose metadata has this entry
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_entry)]
-    pub(crate) metadata: Option<(String, String)>,
-
-    /// Only flows that wait for this: any, sleep, signal, 'signal NAME', children or 'children STEP'
-    #[arg(long, value_name = "EVENT", value_parser = parse_wait)]
-    pub(crate) waits_for: Option<String>,
-
-    /// Only halted flows, which wait for an operator
-    #[arg(long)]
-    pub(crate) halted: bool,
-
-    #[command(flatten)]
-    pub(crate) of: OfArgs,
-
-    /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
-    /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
-    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    pub(crate) since: Option<PastTime>,
-
-    /// Only jobs enqueued more than this long ago, or before this date or time
-    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    pub(crate) older_than: Option<PastTime>,
 
     /// Maximum number of jobs to list; 0 lists all
     #[arg(long, value_name = "N", default_value_t = 20)]
@@ -210,6 +178,80 @@ pub(crate) struct JobsArgs {
 
     #[command(flatten)]
     pub(crate) keys: PayloadKeyArgs,
+}
+
+/// The flags of a whole [`JobQuery`].
+#[derive(Args, Clone, Debug)]
+pub(crate) struct FilterArgs {
+    /// Only jobs with this routing key
+    #[arg(long, value_name = "TEXT")]
+    key: Option<String>,
+
+    /// Only jobs with these statuses, as `meshwork queues` counts them: due, scheduled, running, retrying,
+    /// succeeded, dead, cancelled
+    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    status: Vec<JobStatus>,
+
+    /// Only jobs with this unique key
+    #[arg(long, value_name = "TEXT")]
+    unique: Option<String>,
+
+    /// Only jobs whose metadata has this entry
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_entry)]
+    metadata: Option<(String, String)>,
+
+    /// Only flows that wait for this: any, sleep, signal, 'signal NAME', children or 'children STEP'
+    #[arg(long, value_name = "EVENT", value_parser = parse_wait)]
+    waits_for: Option<String>,
+
+    /// Only halted flows, which wait for an operator
+    #[arg(long)]
+    halted: bool,
+
+    #[command(flatten)]
+    of: OfArgs,
+
+    /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
+    /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    since: Option<PastTime>,
+
+    /// Only jobs enqueued more than this long ago, or before this date or time
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    older_than: Option<PastTime>,
+}
+
+/// The ids of the flags in [`FilterArgs`]. Clap makes no group of a struct that flattens another.
+const FILTERS: [&str; 15] = [
+    "handler",
+    "tenant",
+    "key",
+    "status",
+    "queue",
+    "error",
+    "arguments",
+    "flow_version",
+    "top_level",
+    "halted",
+    "waits_for",
+    "unique",
+    "metadata",
+    "since",
+    "older_than",
+];
+
+impl FilterArgs {
+    pub(crate) fn query(&self, now_ms: u64) -> JobQuery {
+        let mut query = self.of.query(&self.status);
+        query.halted = self.halted;
+        query.key.clone_from(&self.key);
+        query.unique.clone_from(&self.unique);
+        query.metadata.clone_from(&self.metadata);
+        query.waits_for.clone_from(&self.waits_for);
+        query.accepted_from_ms = self.since.map(|past| past.unix_ms(now_ms));
+        query.accepted_before_ms = self.older_than.map(|past| past.unix_ms(now_ms));
+        query
+    }
 }
 
 fn parse_entry(text: &str) -> Result<(String, String), &'static str> {
@@ -336,6 +378,55 @@ pub(crate) struct RetryArgs {
 
     #[command(flatten)]
     pub(crate) keys: PayloadKeyArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    about = "Change the priority, queue or start time of waiting jobs",
+    long_about = "Changes the priority, queue or start time of jobs that are due, scheduled or \
+                  retrying. A job keeps its attempts, its expiry, its prerequisites and its turn in \
+                  its serial key. The options that begin with --set give the new values. With \
+                  --all, the other options select the jobs as they do for `meshwork jobs`, and jobs \
+                  that have the new values already are not counted.\n\n\
+                  The messages and timers of actors cannot be updated. Nor can the start time of a \
+                  debounced job, or of a flow that has begun.\n\n\
+                  The exit status is 1 when a job could not be updated or does not exist.",
+    after_help = "Examples:\n  \
+                  meshwork update 019b2a5e-3c1f-7000-8000-0123456789ab --set-priority 10\n  \
+                  meshwork update --all --tenant acme --queue mail --set-queue bulk\n  \
+                  meshwork update --all --handler report --set-at 2030-01-01T06:00:00Z"
+)]
+#[command(group(ArgGroup::new("values").required(true).multiple(true)))]
+pub(crate) struct UpdateArgs {
+    /// Ids of the jobs to update
+    #[arg(required_unless_present = "all", conflicts_with = "all", conflicts_with_all = FILTERS)]
+    pub(crate) ids: Vec<JobId>,
+
+    /// New priority; higher values run first
+    #[arg(long, value_name = "N", group = "values", allow_negative_numbers = true)]
+    pub(crate) set_priority: Option<i16>,
+
+    /// Move the jobs to this queue
+    #[arg(long, value_name = "NAME", group = "values")]
+    pub(crate) set_queue: Option<QueueName>,
+
+    /// Start the jobs this long from now, such as 30s, 5m, 2h or 7d
+    #[arg(long, value_name = "TIME", group = "values", value_parser = parse_delay)]
+    pub(crate) set_delay: Option<Duration>,
+
+    /// Start the jobs at this time, such as 2030-01-01T06:00:00Z
+    #[arg(long, value_name = "TIME", group = "values", conflicts_with = "set_delay", value_parser = parse_start)]
+    pub(crate) set_at: Option<SystemTime>,
+
+    /// Update all waiting jobs, or those that match the following options
+    #[arg(long)]
+    pub(crate) all: bool,
+
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 #[derive(Args, Clone, Debug)]

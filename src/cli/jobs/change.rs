@@ -29,11 +29,11 @@ pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
     })
 }
 
-/// Prints the result of cancelling the jobs `ids` or running them now, and the reason for each
-/// skipped job.
+/// Prints the result of cancelling the jobs `ids`, updating them or running them now, and the reason
+/// for each skipped job.
 pub(super) async fn report(
     admin: Admin<'_>,
-    action: BulkAction,
+    action: BulkAction<'_>,
     ids: &[JobId],
     done: &[JobId],
     json: bool,
@@ -45,7 +45,11 @@ pub(super) async fn report(
         changed = admin.with_bursts(changed).await.map_err(failed)?;
     }
     let count = changed.len();
-    let verb = if is_cancel { "cancelled" } else { "queued" };
+    let (verb, wish) = match action {
+        BulkAction::Cancel => ("cancelled", "cancelled"),
+        BulkAction::Update(_) => ("updated", "updated"),
+        _ => ("queued", "run now"),
+    };
     let result = if json {
         json!({ verb: count, "ids": changed }).to_string()
     } else {
@@ -67,7 +71,7 @@ pub(super) async fn report(
     for id in left {
         output::err(&match skipped.get(&id) {
             Some(job) if is_cancel => format!("{id} is {}: {}", job.state, job.reason),
-            Some(job) => format!("{id} cannot be run now: {}", job.reason),
+            Some(job) => format!("{id} cannot be {wish}: {}", job.reason),
             None => format!("{id} was not found"),
         });
     }

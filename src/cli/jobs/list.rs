@@ -56,15 +56,8 @@ async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode
 
 async fn list(admin: Admin<'_>, args: &JobsArgs) -> Fallible<ExitCode> {
     let now_ms = unix_ms();
-    let mut query = args.of.query(&args.status);
+    let mut query = args.filter.query(now_ms);
     query.newest_first = args.newest_first;
-    query.halted = args.halted;
-    query.key.clone_from(&args.key);
-    query.unique.clone_from(&args.unique);
-    query.metadata.clone_from(&args.metadata);
-    query.waits_for.clone_from(&args.waits_for);
-    query.accepted_from_ms = args.since.map(|past| past.unix_ms(now_ms));
-    query.accepted_before_ms = args.older_than.map(|past| past.unix_ms(now_ms));
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
     let mut pages = admin.pages(query);
     let (mut listed, mut is_first) = (Vec::new(), true);

@@ -29,3 +29,4 @@ pub(crate) mod signal;
 pub(crate) mod singletons;
 mod spec;
 mod tree;
+pub(crate) mod update;

@@ -243,11 +243,11 @@ impl Mesh {
         let remote_drain = RemoteDrain::new(wired.drain_requested);
         spawn(remote_drain.clone().shut_down_on_request(shutdown.clone(), drain_limit));
         let members = wired.table.clone();
-        let wake = started.notify.map(|notify| -> Box<dyn Fn() + Send + Sync> {
-            Box::new(move || {
+        let wake = started.notify.map(|notify| -> Box<dyn Fn(Nudge) + Send + Sync> {
+            Box::new(move |nudge| {
                 for member in members.load().present() {
                     // If the channel is full, the next poll finds the jobs.
-                    let _ = notify.try_send(Notice::For(member.id.clone(), Nudge::WAKE));
+                    let _ = notify.try_send(Notice::For(member.id.clone(), nudge));
                 }
             })
         });

@@ -1,4 +1,5 @@
-//! The routes that retry, rewind, cancel, delete and run jobs: one, a selection, or all that match a filter.
+//! The routes that retry, rewind, cancel, delete, update and run jobs: one, a selection, or all that
+//! match a filter.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -6,9 +7,10 @@ use std::collections::HashMap;
 use meshwork_actors::admin::{Admin, Rerun, Retried, RetrySelection, RewindError};
 use meshwork_protocol::flow::notes::Amendment;
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::options::{parse_delay, parse_start};
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
-use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
+use meshwork_protocol::store::{BulkAction, BulkProgress, JobUpdate, StoreResult};
 use serde_json::{Value, json};
 
 use super::fields::RequestFields;
@@ -18,8 +20,19 @@ use crate::web::audit;
 use crate::web::dashboard::Shared;
 use crate::web::error::ApiError;
 
-pub(super) const ACTIONS: [BulkAction; 4] =
-    [BulkAction::Retry, BulkAction::Cancel, BulkAction::RunNow, BulkAction::Delete];
+/// Stands for any update in [`ACTIONS`].
+static ANY_UPDATE: JobUpdate = JobUpdate::new();
+
+pub(super) const ACTIONS: [BulkAction<'static>; 5] = [
+    BulkAction::Retry,
+    BulkAction::Cancel,
+    BulkAction::RunNow,
+    BulkAction::Update(&ANY_UPDATE),
+    BulkAction::Delete,
+];
+
+/// The fields of an update.
+const UPDATE: &[&str] = &["priority", "queue", "delay", "at"];
 
 pub(super) async fn retry(call: ApiRequest) -> ApiResult {
     let (job, step) = (call.job()?, call.query.text::<String>("step")?);
@@ -92,15 +105,49 @@ pub(super) async fn run_now(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(change(&call.page, BulkAction::RunNow, call.job()?).await?))
 }
 
+pub(super) async fn update(call: ApiRequest) -> ApiResult {
+    let (job, body) = (call.job()?, RequestFields::of_body(&call.body, UPDATE)?);
+    let update = read_update(&body)?;
+    audit::describe(&call.request, body.to_string());
+    ok(Redacted::public(change(&call.page, BulkAction::Update(&update), job).await?))
+}
+
+fn read_update(fields: &RequestFields) -> Result<JobUpdate, ApiError> {
+    let delay = fields.text::<String>("delay")?.as_deref().map(parse_delay);
+    let delay = delay.transpose().map_err(|error| fields.bad("delay", error))?;
+    let at = fields.text::<String>("at")?.as_deref().map(parse_start);
+    let at = at.transpose().map_err(|error| fields.bad("at", error))?;
+    if delay.is_some() && at.is_some() {
+        return Err(fields.bad("at", "give either `delay` or `at`"));
+    }
+    let priority = fields.number("priority", i16::MIN..=i16::MAX)?;
+    let update = JobUpdate::of(priority, fields.text("queue")?, delay, at);
+    if update == JobUpdate::new() {
+        return Err(fields.bad("priority", "missing; give `priority`, `queue`, `delay` or `at`"));
+    }
+    Ok(update)
+}
+
 pub(super) async fn delete(call: ApiRequest) -> ApiResult {
     call.page.node("delete jobs")?;
     ok(Redacted::public(change(&call.page, BulkAction::Delete, call.job()?).await?))
 }
 
 pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> ApiResult {
-    let known = ["action", "from", "step", "accept_changes", "ids", "filter", "cursor"];
+    let known = ["action", "set", "from", "step", "accept_changes", "ids", "filter", "cursor"];
     let body = RequestFields::of_body(&body, &known)?;
     let action = body.choice("action", &ACTIONS)?;
+    let update = body.nested("set", UPDATE)?.as_ref().map(read_update).transpose()?;
+    let action = match (action, &update) {
+        (BulkAction::Update(_), Some(update)) => BulkAction::Update(update),
+        (BulkAction::Update(_), None) => {
+            return Err(body.bad("set", "missing; expected an object with the new values"));
+        }
+        (_, Some(_)) => {
+            return Err(body.bad("set", "applies only to the action `update`; leave it out"));
+        }
+        (action, None) => action,
+    };
     let filter = body.object("filter", FILTER)?;
     let filter = filter.map(|it| filter::read(&it, page.access.redaction())).transpose()?;
     audit::describe(&request, body.to_string());
@@ -144,6 +191,11 @@ pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> 
     let mut progress = BulkProgress::default();
     if let Some(ids) = ids {
         progress.add(&ids, &Admin::in_batches(action, ids.clone(), change).await?);
+    } else if let (Some(filter), Some(update)) = (&filter, &update) {
+        progress = page.admin().update_matching(filter, update, cursor).await?;
+        if progress.changed > 0 {
+            page.mark_job(action.mark(&progress.changed_jobs));
+        }
     } else if let Some(filter) = filter {
         progress = page.admin().apply_to_query(action, &filter, cursor, change).await?;
     }
@@ -161,7 +213,7 @@ pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> 
 }
 
 /// Applies `action` to a job.
-async fn change(page: &Shared, action: BulkAction, job: JobId) -> Result<Value, ApiError> {
+async fn change(page: &Shared, action: BulkAction<'_>, job: JobId) -> Result<Value, ApiError> {
     let (wish, result) = match action {
         BulkAction::Retry => ("retry the job", "was requeued"),
         BulkAction::Cancel => {
@@ -169,6 +221,7 @@ async fn change(page: &Shared, action: BulkAction, job: JobId) -> Result<Value, 
         }
         BulkAction::RunNow => ("run the job now", "is due now"),
         BulkAction::Delete => ("delete the job", "was deleted"),
+        BulkAction::Update(_) => ("update the job", "was updated"),
     };
     if page.apply(action, vec![job]).await?.is_empty() {
         let skipped = page.admin().explain(action, &[job]).await?.remove(&job);

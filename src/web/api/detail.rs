@@ -11,7 +11,7 @@ use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, MailRecord};
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 use meshwork_protocol::store::{
-    AttemptError, BulkAction, Describe, FoundJob, JobDetails, JobStatus, StepRecord,
+    AttemptError, BulkAction, Describe, FoundJob, JobDetails, JobStatus, JobUpdate, StepRecord,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -64,13 +64,14 @@ struct JobWithRelations {
     prerequisites: Vec<FoundJob>,
     dependants: Vec<FoundJob>,
     has_cancelled_dependants: bool,
+    may_update: bool,
     is_demo: bool,
     /// Whether any of the job's data is hidden.
     redacted: bool,
 }
 
 classify! { JobWithRelations:
-    public(has_cancelled_dependants, is_demo),
+    public(has_cancelled_dependants, may_update, is_demo),
     detail => nested(),
     traced_job => nested(),
     redacted => report(),
@@ -99,6 +100,9 @@ impl JobWithRelations {
         // Use the full error, because `describe` may truncate it.
         job.error = detail.job.summary.error.clone().or(job.error);
         let has_cancelled_dependants = !cancelled.is_empty();
+        let no_change = JobUpdate::new();
+        let may_update = job.allows(BulkAction::Update(&no_change))
+            && admin.check_update(&no_change, vec![of]).await?.values().any(Result::is_ok);
         Ok(Self {
             job,
             detail,
@@ -107,6 +111,7 @@ impl JobWithRelations {
             prerequisites,
             dependants,
             has_cancelled_dependants,
+            may_update,
             is_demo,
             redacted: false,
         })
@@ -140,7 +145,7 @@ pub(super) async fn children(call: ApiRequest) -> ApiResult {
 fn body(stored: &JobWithRelations) -> JobBody<'_> {
     let JobWithRelations { job, detail, traced_job, prerequisites, dependants, .. } = stored;
     let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
-    let is_offered = |action: &BulkAction| match action {
+    let is_offered = |action: &BulkAction<'_>| match action {
         BulkAction::Delete if stored.is_demo => false,
         BulkAction::Delete if job.status.is_final() => {
             dependants.iter().all(|it| it.status.is_final())
@@ -152,6 +157,7 @@ fn body(stored: &JobWithRelations) -> JobBody<'_> {
         }
         BulkAction::Cancel if traced_job.is_cancelled => false,
         BulkAction::RunNow if awaits_event(waits_for, steps) => false,
+        BulkAction::Update(_) => stored.may_update,
         _ => job.allows(*action),
     };
     let mut actions: Vec<_> = ACTIONS.into_iter().filter(is_offered).map(|it| json!(it)).collect();

@@ -184,12 +184,17 @@ impl RequestFields {
         items.iter().map(|item| self.parse(name, item)).collect::<Result<_, _>>().map(Some)
     }
 
-    /// Reads a nested JSON object. A `null` value in it is refused, because an unset variable in a
-    /// client must not make a filter match more jobs.
-    pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, ApiError> {
+    /// Reads a nested JSON object.
+    pub(super) fn nested(&self, name: &str, known: &[&str]) -> Result<Option<Self>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         let members = serde_json::from_str(given).map_err(|_| self.expected(name, "an object"))?;
-        let object = Self::of_members(self.path(name) + ".", members).checked(known)?;
+        Self::of_members(self.path(name) + ".", members).checked(known).map(Some)
+    }
+
+    /// Like [`nested`](Self::nested), but refuses a `null` value, because an unset variable in a
+    /// client must not make a filter match more jobs.
+    pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, ApiError> {
+        let Some(object) = self.nested(name, known)? else { return Ok(None) };
         if let Some((name, _)) = object.values.iter().find(|(_, value)| value == "null") {
             return Err(object.bad(name, "must not be null; leave it out to match all jobs"));
         }

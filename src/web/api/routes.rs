@@ -74,6 +74,7 @@ const ROUTES: &[Route] = routes! {
     POST "/jobs/{id}/rewind" body BODY_BYTES_MAX => changes::rewind,
     POST "/jobs/{id}/cancel" => changes::cancel,
     POST "/jobs/{id}/run-now" => changes::run_now,
+    POST "/jobs/{id}/update" body BODY_BYTES_MAX => changes::update,
     POST "/signals" body JOB_BYTES_MAX => flows::signal,
     GET "/actors" [&["name", "tenant", "prefix", "limit", "cursor"]] => actors::list,
     GET "/actors/{name}/{key}" [&["tenant"]] => actors::read,

@@ -40,6 +40,9 @@ async fn error_names_the_invalid_body_field() {
     let shop = Shop::open().await;
     let many = json!(vec![NO_JOB; 1_001]);
     let job = |members: &str| ("POST /jobs", format!("{{\n \"handler\": \"echo\",\n {members}}}"));
+    let update = |set: &str| {
+        ("POST /jobs/bulk", format!(r#"{{"action":"update","filter":{{}},"set":{set}}}"#))
+    };
     let bulk = |members: &str| ("POST /jobs/bulk", format!(r#"{{"action":"delete",{members}}}"#));
     let limit = |rest: &str| ("PUT /limits", format!(r#"{{"scope":"key","pattern":"p",{rest}}}"#));
     for ((request, body), field) in [
@@ -70,6 +73,14 @@ async fn error_names_the_invalid_body_field() {
         (bulk(r#""filter":{"error":""}"#), "filter.error"),
         (bulk(r#""filter":{"status":[]}"#), "filter.status"),
         (bulk(r#""filter":{},"cursor":5"#), "cursor"),
+        (bulk(r#""filter":{},"set":{"priority":1}"#), "set"),
+        (update("null"), "set"),
+        (update("{}"), "set.priority"),
+        (update(r#"{"priority":40000}"#), "set.priority"),
+        (update(r#"{"tenant":"a"}"#), "set.tenant"),
+        (update(r#"{"queue":""}"#), "set.queue"),
+        (update(r#"{"delay":"soon"}"#), "set.delay"),
+        (update(r#"{"delay":"1s","at":"2030-01-01T00:00Z"}"#), "set.at"),
         (("PUT /limits", r#"{"scope":"key","pattern":"a*b"}"#.into()), "pattern"),
         (limit(r#""concurrency":0"#), "concurrency"),
         (limit(r#""concurrency":"2""#), "concurrency"),

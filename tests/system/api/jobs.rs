@@ -14,6 +14,7 @@ async fn jobs_are_enqueued_found_and_changed_on_sqlite() {
     enqueue_and_await(&shop.api).await;
     retry_the_dead_jobs_of_one_tenant(&shop.api).await;
     change_single_jobs(&shop.api).await;
+    update_jobs(&shop.api).await;
 }
 
 #[test_macros::actix]
@@ -24,6 +25,7 @@ async fn jobs_are_enqueued_found_and_changed_on_postgres() {
     enqueue_and_await(&shop.api).await;
     retry_the_dead_jobs_of_one_tenant(&shop.api).await;
     change_single_jobs(&shop.api).await;
+    update_jobs(&shop.api).await;
     assert_eq!(shop.api.ok("GET /overview").await["store"]["kind"], "postgres");
 
     server.stop(false);
@@ -119,7 +121,7 @@ async fn change_single_jobs(api: &Api) {
         job["dependants"],
         json!([{ "id": second, "handler": "echo", "status": "scheduled" }])
     );
-    assert_eq!(job["actions"], json!(["cancel", "run-now", "delete"]));
+    assert_eq!(job["actions"], json!(["cancel", "run-now", "update", "delete"]));
     assert_eq!(column(&job["timeline"], "event"), json!(["accepted", "due"]));
     assert_eq!(job["options"]["timeout_ms"], 5_000);
     assert_eq!(column(&api.ok(&read_second).await["prerequisites"], "id"), json!([first]));
@@ -143,6 +145,41 @@ async fn change_single_jobs(api: &Api) {
     {
         api.expect(404, &route.replace('*', &format!("/jobs/{delayed}")), "").await;
     }
+}
+
+async fn update_jobs(api: &Api) {
+    let job = json!({ "handler": "echo", "tenant": "late", "delay": "1h", "expires_in": "1d" });
+    let (first, second) = (api.enqueue(job.clone()).await, api.enqueue(job).await);
+    let update = format!("POST /jobs/{first}/update");
+    for _ in 0..2 {
+        let done =
+            api.expect(200, &update, r#"{"priority": 7, "queue": "slow", "at": null}"#).await;
+        assert_eq!(done["done"], "the job was updated");
+    }
+    let job = api.ok(&format!("GET /jobs/{first}")).await;
+    assert_eq!(
+        json!([job["priority"], job["queue"], job["status"]]),
+        json!([7, "slow", "scheduled"])
+    );
+    let refused = api.expect(409, &update, r#"{"delay": "2d"}"#).await;
+    assert!(
+        text(&refused["error"]).starts_with("cannot update the job: it would expire"),
+        "{refused}"
+    );
+    api.expect(404, &format!("POST /jobs/{NO_JOB}/update"), r#"{"priority": 1}"#).await;
+
+    let by_ids = json!({ "action": "update", "set": { "queue": "slow" }, "ids": [second, NO_JOB] });
+    let progress = api.expect(200, "POST /jobs/bulk", &by_ids.to_string()).await;
+    assert_eq!(progress["changed_jobs"], json!([second]));
+    assert_eq!(progress["skipped_jobs"], json!([{ "id": NO_JOB, "reason": "it was not found" }]));
+    let (set, filter) = (json!({ "at": "2001-01-01T00:00:00Z" }), json!({ "queue": "slow" }));
+    let by_filter = json!({ "action": "update", "set": set, "filter": filter });
+    api.expect(200, "POST /jobs/bulk", &by_filter.to_string()).await;
+    for job in [&first, &second] {
+        assert_eq!(api.outcome(job).await["status"], "succeeded");
+    }
+    let refused = api.expect(409, &update, r#"{"priority": 1}"#).await;
+    assert_eq!(refused["error"], "cannot update the job: it has succeeded");
 }
 
 #[test_macros::actix]

@@ -66,7 +66,7 @@ async fn check(dir: &ShellDir, db: &str) {
     api.expect(400, "GET /jobs?halted=false", "").await;
     let job = api.ok(&format!("GET /jobs/{}", id(1))).await;
     assert_eq!(json!([job["halted"], job["due_ms"]]), json!([true, null]));
-    assert_eq!(job["actions"], json!(["retry", "cancel", "delete"]));
+    assert_eq!(job["actions"], json!(["retry", "cancel", "update", "delete"]));
     cli(0, "jobs --halted", "halted  digest");
     cli(0, "jobs --halted --json", r#""due_in_ms":null"#);
     cli(0, "jobs --halted --flow-version 13", "no jobs");

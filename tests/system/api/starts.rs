@@ -56,7 +56,7 @@ async fn check(dir: &ShellDir, db: &str) {
     // Running a waiting flow early would have no effect, so it is refused.
     api.until(&detail, "/steps/6/awaits/0", "signal line").await;
     api.until(&detail, "/status", "scheduled").await;
-    assert_eq!(api.ok(&detail).await["actions"], json!(["cancel", "delete"]));
+    assert_eq!(api.ok(&detail).await["actions"], json!(["cancel", "update", "delete"]));
     cli(1, &format!("retry --now {id}"), "it waits for the signal `line`; signal it");
 
     let body = |handler| {

@@ -1,16 +1,19 @@
-//! Tests that retrying a job, running it early and resuming its queue each wake an idle node, from
-//! every front end.
+//! Tests that retrying a job, running it early, updating it and resuming its queue each wake an idle
+//! node, from every front end.
 //!
 //! The nodes poll once per day, so a job runs only if its node is notified.
 
 use std::time::Duration;
 
 use meshwork::Client;
-use meshwork::admin::JobState;
+use meshwork::admin::{JobState, JobUpdate};
 use meshwork::prelude::*;
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::dispatch::polling::FAST_POLL_WINDOW;
 use meshwork_test_support::cli::shell_dir::ShellDir;
-use meshwork_test_support::stores::{SERVER, Subject};
+use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
 use serde_json::json;
 
@@ -22,6 +25,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 enum Action {
     Retry,
     RunNow,
+    /// Brings the start forward to a time that is still in the future.
+    Update,
     Resume,
 }
 
@@ -39,8 +44,12 @@ impl FrontEnd<'_> {
         let (request, command) = match action {
             Action::Retry => (format!("POST /jobs/{job}/retry"), format!("retry {job}")),
             Action::RunNow => (format!("POST /jobs/{job}/run-now"), format!("retry --now {job}")),
+            Action::Update => {
+                (format!("POST /jobs/{job}/update"), format!("update {job} --set-delay 50ms"))
+            }
             Action::Resume => ("POST /queues/default/resume".into(), "resume default".into()),
         };
+        let soon = JobUpdate::new().run_after(Duration::from_millis(50));
         match (self, action) {
             (Self::Mesh(it), Action::Retry) => assert_eq!(it.retry(ticket).await, Ok(true)),
             (Self::Client(it), Action::Retry) => assert_eq!(it.retry(ticket).await, Ok(true)),
@@ -49,6 +58,15 @@ impl FrontEnd<'_> {
             }
             (Self::Client(it), Action::RunNow) => {
                 assert_eq!(it.run_now(vec![job]).await, Ok(vec![job]));
+            }
+            (Self::Mesh(it), Action::Update) => {
+                assert_eq!(it.update_jobs(vec![job], &soon).await.unwrap().changed_jobs, [job]);
+            }
+            (Self::Client(it), Action::Update) => {
+                assert_eq!(it.update_jobs(vec![job], &soon).await.unwrap().changed_jobs, [job]);
+            }
+            (Self::Http(shop), Action::Update) => {
+                drop(shop.api.expect(200, &request, r#"{"delay": "50ms"}"#).await);
             }
             (Self::Mesh(it), Action::Resume) => {
                 assert_eq!(it.resume_queue("default").await, Ok(true));
@@ -64,7 +82,7 @@ impl FrontEnd<'_> {
     }
 
     async fn check(&self, name: &str, worker: &Mesh) {
-        for action in [Action::Retry, Action::RunNow, Action::Resume] {
+        for action in [Action::Retry, Action::RunNow, Action::Update, Action::Resume] {
             let mut job = Enqueue::new(&Echo(json!(1)));
             if action == Action::Resume {
                 worker.pause_queue("default").await.unwrap();
@@ -120,8 +138,9 @@ async fn operator_actions_wake_an_idle_node_on_the_memory_store() {
 
 #[test_macros::actix]
 async fn operator_actions_wake_an_idle_node_on_a_shared_store() {
-    let t = Subject::memory();
-    check_nodes(Store::shared(t.store.clone())).await;
+    // The store has the real clock, so that the delay of an updated job ends.
+    let store = MemoryStore::default().start_fair().into_addr();
+    check_nodes(Store::shared(StoreHandle::of(&store))).await;
 }
 
 #[test_macros::actix]

@@ -195,6 +195,30 @@ async fn partial_search_and_stopped_bulk_action_can_be_continued() {
     tab.close().await;
 }
 
+#[test_macros::actix]
+async fn one_job_and_all_matching_jobs_can_be_updated() {
+    let mesh = node("a").start().await.unwrap();
+    let ada = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
+    mesh.enqueue(charge("bob").run_after(LATER)).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+
+    tab.go(&format!("jobs/{}", ada.id())).await;
+    tab.press("#update").await;
+    tab.write("dialog [name=queue]", "express").await;
+    tab.until("!$('dialog')").await;
+    tab.shows("#job", "express").await;
+
+    tab.go("jobs?status=scheduled").await;
+    tab.lists(2).await;
+    tab.press("#all-update").await;
+    tab.shows("dialog h2", "Update 2 jobs?").await;
+    tab.fits_everywhere("update").await;
+    tab.write("dialog [name=delay]", "0s").await;
+    tab.confirm_bulk("Update 2 jobs", "2 jobs updated.").await;
+    until_stored(&mesh, 2, JobState::Succeeded).await;
+    tab.close().await;
+}
+
 /// A script that simulates a large store: counts never complete, and the listing of limits is cut
 /// short.
 const AS_IF_UNCOUNTED: &str = "((real) => window.fetch = async (url, options) => {

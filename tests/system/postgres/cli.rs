@@ -30,6 +30,13 @@ fn retention_rules_are_managed_and_respected_by_prune() {
 }
 
 #[test]
+fn waiting_jobs_are_updated_in_a_custom_schema() {
+    let server = Server::start(false);
+    let db = format!("{}&schema=work", server.url("postgres"));
+    meshwork_test_support::cli::update::update_jobs(&["--db", &db]);
+}
+
+#[test]
 fn limits_are_set_listed_and_removed() {
     let server = Server::start(false);
     manage_limits(&["--db", &server.url("postgres")]);

@@ -328,6 +328,10 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(ask(store, CancelledDependants { jobs: vec![id(n1)], max: 9 }).await, Ok(vec![]));
     assert_eq!(ask(store, RetryJobs { jobs: chain.clone() }).await, Ok(chain.clone()));
     ask(store, ReadWaits { jobs: chain }).await.unwrap();
+    let update = JobUpdate::new().priority(1).queue("moved".parse().unwrap());
+    let update = UpdateJobs { jobs: vec![id(n5)], update };
+    assert_eq!(ask(store, CheckUpdate(update.clone())).await, Ok(vec![(id(n5), Ok(true))]));
+    assert_eq!(ask(store, update).await, Ok(vec![id(n5)]));
     ask(store, Unserved { by: vec![], known: vec![handler("other")] }).await.unwrap();
     let enqueue = format!(
         "SELECT meshwork.enqueue('digest', '1', id => '{}', unique_key => 'v', after => ARRAY['{}']::uuid[])",

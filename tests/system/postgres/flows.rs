@@ -569,6 +569,8 @@ async fn operator_action_on_a_single_job_waits_for_the_row_lock_instead_of_skipp
         }};
     }
     assert_eq!(ask_while_locked!(RunNow { jobs: jobs(), only_halted: false }), jobs());
+    let update = JobUpdate::new().priority(1);
+    assert_eq!(ask_while_locked!(UpdateJobs { jobs: jobs(), update }), jobs());
     ask_while_locked!(CancelUnstarted { jobs: jobs() });
     assert_eq!(ask_while_locked!(Delete { jobs: jobs() }), jobs());
 }

@@ -90,6 +90,7 @@ use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed
 use meshwork_protocol::store::jobs::retry::ReadBursts;
 use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::jobs::update::{CheckUpdate, UpdateJobs};
 use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
 use meshwork_protocol::store::limits::rules::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
@@ -416,6 +417,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind, AddNotes, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
+    Bulk, Write: UpdateJobs, CheckUpdate;
     Leases, Write: ReadCensus, CheckWrites, ReadAncestry, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;

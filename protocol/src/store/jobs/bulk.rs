@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Serialize, Serializer};
 
 use crate::id::JobId;
 use crate::sort::OrderBy;
 use crate::store::inspect::status::JobStatus;
+use crate::store::jobs::update::JobUpdate;
 use crate::store::request::Request;
 
 /// The maximum number of jobs that one batch of a bulk action changes, which takes about 10 ms.
@@ -21,9 +22,8 @@ const BULK_PAUSE_MIN: Duration = Duration::from_millis(2);
 pub const SUSPENSION_LAG_MAX_MS: u64 = 30_000;
 
 /// A change to jobs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum BulkAction {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BulkAction<'a> {
     /// Requeues dead and cancelled jobs.
     Retry,
     /// Cancels unfinished jobs.
@@ -32,9 +32,24 @@ pub enum BulkAction {
     Delete,
     /// Makes delayed, snoozed and retrying jobs due.
     RunNow,
+    /// Changes the priority, queue or start time of waiting jobs.
+    Update(&'a JobUpdate),
 }
 
-impl BulkAction {
+/// Serializes the name of the action.
+impl Serialize for BulkAction<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(match self {
+            Self::Retry => "retry",
+            Self::Cancel => "cancel",
+            Self::Delete => "delete",
+            Self::RunNow => "run-now",
+            Self::Update(_) => "update",
+        })
+    }
+}
+
+impl BulkAction<'_> {
     /// Returns the text with which the history marks this action on `jobs`. It omits the number of
     /// jobs, so that all batches of one request produce the same mark.
     pub fn mark(self, jobs: &[JobId]) -> String {
@@ -43,6 +58,7 @@ impl BulkAction {
             Self::Cancel => "cancelled",
             Self::RunNow => "made due",
             Self::Delete => "deleted",
+            Self::Update(_) => "updated",
         };
         match jobs {
             [job] => format!("job {job} was {done}"),
@@ -57,6 +73,7 @@ impl BulkAction {
             Self::Cancel => !status.is_final(),
             Self::Delete => !matches!(status, JobStatus::Running),
             Self::RunNow => matches!(status, JobStatus::Scheduled | JobStatus::Retrying),
+            Self::Update(_) => !status.is_final() && !matches!(status, JobStatus::Running),
         }
     }
 

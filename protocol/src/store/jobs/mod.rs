@@ -21,3 +21,4 @@ pub mod schedules;
 pub mod serial_chunks;
 pub mod serial_keys;
 pub mod transfer;
+pub mod update;

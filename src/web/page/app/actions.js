@@ -6,6 +6,7 @@ import { h } from "./preact.js";
 import { withQuery } from "./route.js";
 import { ChangeButton, session } from "./session.js";
 import { plural, shortId, whole } from "./text.js";
+import { readUpdate, updateFields } from "./update-form.js";
 
 /** @import { Action, Bar, Done, Job, JobDetail, Status } from "./model.js" */
 
@@ -22,6 +23,12 @@ export const ACTIONS = {
     past: "made due",
     statuses: ["scheduled", "retrying"],
     effect: "The job's delay or backoff ends. It keeps its attempts and dependants, and still waits for its prerequisites and its turn.",
+  },
+  update: {
+    verb: "Update",
+    past: "updated",
+    statuses: ["due", "scheduled", "retrying"],
+    effect: "A job keeps the values that you leave empty. It still waits for its prerequisites and its turn, and its expiry stays the same.",
   },
   cancel: {
     verb: "Cancel",
@@ -163,6 +170,17 @@ function askToAcceptChanges({ id, handler, trace: { missing_steps: steps } }) {
   });
 }
 
+/** @param {JobDetail} job */
+function askToUpdate({ id, handler }) {
+  ask({
+    title: `Update ${handler} ${shortId(id)}?`,
+    verb: "Update job",
+    isRepeatable: true,
+    run: async (form) => /** @type {Done} */ (await call("POST", `jobs/${id}/update`, readUpdate(form))).done,
+    children: [updateFields(), h("p", null, ACTIONS.update.effect)],
+  });
+}
+
 /**
  * @param {JobDetail} job
  * @param {() => void} onDeleted
@@ -175,6 +193,7 @@ export function jobButtons(job, onDeleted) {
     }
     if (action === "retry-step") return h(ChangeButton, { key: action, id: action, onClick: () => askToRetryStep(job), children: "Retry a step" });
     if (action === "accept-changes") return h(ChangeButton, { key: action, id: action, onClick: () => askToAcceptChanges(job), children: "Accept changes" });
+    if (action === "update") return h(ChangeButton, { key: action, id: action, onClick: () => askToUpdate(job), children: "Update" });
     const { effect, isDangerous } = wording(action, halted);
     const verb = phrase(action, trace.bars.length > 0 ? "flow" : "job", halted);
     async function run() {

@@ -10,8 +10,9 @@ import { facts } from "./parts.js";
 import { h, useEffect, useRef, useState } from "./preact.js";
 import { href, withQuery } from "./route.js";
 import { plural, sentence, whole } from "./text.js";
+import { readUpdate, updateFields } from "./update-form.js";
 
-/** @import { Action, BulkStep, Filter, Job, JobCount } from "./model.js" */
+/** @import { Action, BulkStep, Filter, Job, JobCount, JobUpdate } from "./model.js" */
 
 /** The most ids that one request takes. */
 const IDS_MAX = 1000;
@@ -22,7 +23,7 @@ const IDS_MAX = 1000;
  * @property {Record<string, string | undefined>} description
  * @property {boolean} areHalted
  * @property {() => AsyncIterable<{ count: number, isExact: boolean }>} count
- * @property {() => AsyncIterable<BulkStep & { isLast: boolean }>} steps
+ * @property {(set?: JobUpdate) => AsyncIterable<BulkStep & { isLast: boolean }>} steps
  */
 
 /**
@@ -48,10 +49,10 @@ function matching(action, filter) {
         yield { count, isExact };
       }
     },
-    async *steps() {
+    async *steps(set) {
       for (let cursor = start ?? null; cursor !== null; ) {
         /** @type {BulkStep} */
-        const step = await call("POST", "jobs/bulk", { action, filter: { ...filter, status, halted, ...Object.fromEntries(numbers) }, cursor });
+        const step = await call("POST", "jobs/bulk", { action, set, filter: { ...filter, status, halted, ...Object.fromEntries(numbers) }, cursor });
         // If this step's successor fails, a new attempt continues from here.
         start = step.next ?? start;
         cursor = step.next;
@@ -75,10 +76,10 @@ function selected(action, jobs) {
     async *count() {
       yield { count: ids.length, isExact: true };
     },
-    async *steps() {
+    async *steps(set) {
       while (ids.length > 0) {
         /** @type {BulkStep} */
-        const step = await call("POST", "jobs/bulk", { action, ids: ids.slice(0, IDS_MAX) });
+        const step = await call("POST", "jobs/bulk", { action, set, ids: ids.slice(0, IDS_MAX) });
         ids.splice(0, IDS_MAX);
         yield { ...step, isLast: ids.length === 0 };
       }
@@ -96,6 +97,7 @@ function Bulk({ action, target, groupSize, onStart }) {
   const [error, setError] = useState("");
   const wish = useRef({ isCounting: true, isRunning: false, isOpen: true }).current;
   const dismiss = useRef(/** @type {HTMLButtonElement | null} */ (null));
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
 
   useEffect(() => {
     (async () => {
@@ -111,7 +113,8 @@ function Bulk({ action, target, groupSize, onStart }) {
   const summary = (changed, skipped) => `${plural(changed, "job")} ${past}${skipped ? `, ${whole(skipped)} skipped` : ""}.`;
 
   async function run() {
-    if (!total?.count || wish.isRunning) return;
+    if (!total?.count || wish.isRunning || form.current?.reportValidity() === false) return;
+    const set = form.current ? readUpdate(new FormData(form.current)) : undefined;
     Object.assign(wish, { isCounting: false, isRunning: true });
     setPhase("running");
     setError("");
@@ -119,7 +122,7 @@ function Bulk({ action, target, groupSize, onStart }) {
     dismiss.current?.focus();
     let [sum, isDone] = [record, false];
     try {
-      for await (const step of target.steps()) {
+      for await (const step of target.steps(set)) {
         [sum, isDone] = [addStep(sum, step), step.isLast];
         setProgress(sum);
         if (!wish.isRunning) break;
@@ -154,6 +157,8 @@ function Bulk({ action, target, groupSize, onStart }) {
 
   return h(Dialog, { title: `${phrase(action, jobs, target.areHalted)}${phase === "asking" ? "?" : ""}` },
     facts(target.description),
+    // The values can be corrected after an error, but only until the first job has them.
+    action === "update" && h("form", { ref: form }, updateFields(isActive || phase === "done" || changed > 0)),
     phase === "asking" && h("p", null, effect, isDangerous && " An unfinished flow cancels its children and runs its compensations."),
     phase === "asking" && groupSize !== undefined && total && (total.count > groupSize || !total.isExact) &&
       h("p", { class: "callout yellow" }, `The group lists ${plural(groupSize, "job")}. The action also covers jobs with the same error that are not in that list.`),

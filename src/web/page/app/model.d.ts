@@ -19,6 +19,7 @@ export type Group = Schemas["Group"];
 export type History = Schemas["History"];
 export type Job = Schemas["Job"];
 export type JobDetail = Schemas["JobDetail"];
+export type JobUpdate = Schemas["JobUpdate"];
 export type Limit = Schemas["Limit"];
 export type Node = Schemas["Node"];
 export type Overview = Schemas["Overview"];

@@ -10,3 +10,4 @@ pub mod schedules;
 pub mod search;
 pub mod secrets;
 pub mod shell_dir;
+pub mod update;

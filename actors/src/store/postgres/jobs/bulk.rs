@@ -24,7 +24,7 @@ use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::{Task, change};
 
 /// Waits for the job's row lock if `$1` contains exactly one job.
-const AWAIT_SINGLE: &str = "
+pub(super) const AWAIT_SINGLE: &str = "
     SELECT 1 FROM ONLY meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
 /// Like [`AWAIT_SINGLE`], for a finished job and with the stronger lock that a deletion needs.
 const AWAIT_SINGLE_FINISHED: &str = "

@@ -16,3 +16,4 @@ pub(super) mod retention;
 pub(super) mod retry;
 pub(super) mod schedules;
 pub(super) mod transactions;
+pub(super) mod update;

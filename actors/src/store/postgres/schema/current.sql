@@ -55,8 +55,8 @@ ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
 -- Jobs
 -- =====================================================================================================================
 
--- Each job's specification, a `JobSpec`. A row changes only if its flow continues with new arguments, or if the job
--- inherits its handler's defaults.
+-- Each job's specification, a `JobSpec`. A row changes only if its flow continues with new arguments, if the job
+-- inherits its handler's defaults, or if an operator updates the job.
 CREATE TABLE meshwork.jobs (
     -- The order of insertion.
     seq bigint GENERATED ALWAYS AS IDENTITY UNIQUE,

@@ -33,3 +33,4 @@ pub(super) mod serial_keys;
 pub(super) mod served;
 pub(super) mod settle;
 pub(super) mod transfer;
+pub(super) mod update;

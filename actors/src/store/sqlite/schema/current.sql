@@ -37,8 +37,8 @@ CREATE TABLE store (
 -- Jobs
 -- =====================================================================================================================
 
--- Each job's specification, a `JobSpec`. A row changes only if its flow continues with new arguments, or if the job
--- inherits its handler's defaults.
+-- Each job's specification, a `JobSpec`. A row changes only if its flow continues with new arguments, if the job
+-- inherits its handler's defaults, or if an operator updates the job.
 CREATE TABLE jobs (
     -- The order of insertion. Other tables refer to the job by this number, which a new job can reuse after a deletion.
     seq INTEGER PRIMARY KEY,

@@ -137,6 +137,13 @@ impl SearchCursor {
         Self::start(self.horizon)
     }
 
+    /// Returns the wall-clock time at which the count or bulk action began. The cursor of a listing
+    /// has no such time, and returns `i64::MAX`.
+    #[doc(hidden)]
+    pub const fn began_ms(&self) -> i64 {
+        self.horizon.at_ms
+    }
+
     fn decode(text: &str) -> Option<Self> {
         let mut buffer = [0; 320];
         let text = str::from_utf8(Base64UrlUnpadded::decode(text, &mut buffer).ok()?).ok()?;

@@ -119,7 +119,7 @@ impl FoundJob {
     /// Returns `true` if `action` applies to the job's status at the time of the search. The store
     /// may still refuse it.
     #[doc(hidden)]
-    pub fn allows(&self, action: BulkAction) -> bool {
+    pub fn allows(&self, action: BulkAction<'_>) -> bool {
         match action {
             BulkAction::Retry if self.halted => true,
             BulkAction::RunNow if self.due_ms.is_none() => false,
@@ -208,9 +208,9 @@ pub struct BulkProgress {
     pub changed: u64,
     /// The number of jobs that the store did not change.
     pub skipped: u64,
-    /// The first [`LIST_MAX`] jobs that were changed.
+    /// The first 1,000 jobs that were changed.
     pub changed_jobs: Vec<JobId>,
-    /// The first [`LIST_MAX`] jobs that were skipped.
+    /// The first 1,000 jobs that were skipped.
     pub skipped_jobs: Vec<SkippedJob>,
     /// The cursor that continues the action, or `None` if it is complete.
     pub next: Option<SearchCursor>,
@@ -218,6 +218,7 @@ pub struct BulkProgress {
 
 /// A job that a bulk action has not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct SkippedJob {
     /// The id of the job.
     pub id: JobId,
@@ -227,6 +228,7 @@ pub struct SkippedJob {
 
 impl BulkProgress {
     /// Adds a batch that has changed `changed` out of the `asked` jobs.
+    #[doc(hidden)]
     pub fn add(&mut self, asked: &[JobId], changed: &[JobId]) {
         self.changed += changed.len() as u64;
         self.changed_jobs.extend(changed.iter().take(LIST_MAX - self.changed_jobs.len()));
@@ -237,6 +239,7 @@ impl BulkProgress {
     }
 
     /// Adds a job that was skipped.
+    #[doc(hidden)]
     pub fn skip(&mut self, id: JobId, reason: Option<String>) {
         self.skipped += 1;
         if self.skipped_jobs.len() < LIST_MAX {

@@ -17,7 +17,9 @@ mod walk;
 
 pub use self::cursor::{BadCursor, Horizon, IndexPosition, ReadHorizon, SearchCursor, SearchIndex};
 pub use self::during::{During, JobLifecycle};
-pub use self::found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
+pub use self::found::{
+    BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, SkippedJob, preview,
+};
 pub use self::groups::{ErrorGroup, ErrorGroups, GroupId, Grouper};
 pub use self::query::{JobQuery, flow_version};
 pub use self::quotes::{before_quotes, before_quotes_pattern};

@@ -27,7 +27,9 @@ pub struct Walk {
     horizon: Horizon,
     /// Whether the caller has asked for finished jobs only.
     is_of_finished: bool,
-    action: Option<BulkAction>,
+    is_oldest_first: bool,
+    /// Whether jobs that have stored a step since the horizon are skipped.
+    skips_woken_flows: bool,
     /// The current position, or `None` at the end of the search.
     position: Option<IndexPosition>,
 }
@@ -53,7 +55,8 @@ impl Walk {
             sources,
             horizon,
             is_of_finished,
-            action: None,
+            is_oldest_first: false,
+            skips_woken_flows: false,
             position,
         }
     }
@@ -64,7 +67,7 @@ impl Walk {
     /// keeps the order within serial keys. `RunNow` skips jobs that have stored a step since the
     /// search began. Otherwise it could wake the same flow twice, because a flow that goes back to
     /// sleep may reappear further along the index.
-    pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
+    pub fn for_action(action: BulkAction<'_>, query: &JobQuery, cursor: SearchCursor) -> Self {
         // A retry covers halted flows only if the query asks for them.
         let resumes = query.halted && action == BulkAction::Retry;
         let applies = |it: &JobStatus| query.has_status(*it) && (resumes || action.applies_to(*it));
@@ -73,7 +76,8 @@ impl Walk {
         let walk =
             Self::new(JobQuery { statuses, newest_first: false, ..query.clone() }, Some(cursor));
         Self {
-            action: Some(action),
+            is_oldest_first: action == BulkAction::Retry,
+            skips_woken_flows: action == BulkAction::RunNow,
             position: walk.position.filter(|_| has_jobs),
             is_of_finished: is_of_finished(query),
             ..walk
@@ -100,8 +104,8 @@ impl Walk {
             query: self.query.clone(),
             from: self.position.clone()?,
             horizon: self.horizon,
-            is_oldest_first: self.action == Some(BulkAction::Retry),
-            steps_until_ms: (self.action == Some(BulkAction::RunNow)).then_some(self.horizon.at_ms),
+            is_oldest_first: self.is_oldest_first,
+            steps_until_ms: self.skips_woken_flows.then_some(self.horizon.at_ms),
             has_previews: false,
             max: max.max(1),
             rows: SCAN_ROWS_MAX,

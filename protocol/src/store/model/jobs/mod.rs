@@ -22,3 +22,4 @@ pub(super) mod schedules;
 pub(super) mod serial_chunks;
 pub(super) mod serial_keys;
 pub(super) mod transfer;
+pub(super) mod update;

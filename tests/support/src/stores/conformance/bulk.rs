@@ -24,12 +24,12 @@ const HOUR_MS: u64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
 /// Applies `action` to `jobs`, and asserts that it changes exactly `changed`.
-async fn changes(t: &Subject, action: BulkAction, jobs: &[u64], changed: &[u64]) {
+async fn changes(t: &Subject, action: BulkAction<'_>, jobs: &[u64], changed: &[u64]) {
     let ids = |jobs: &[u64]| Vec::from_iter(jobs.iter().copied().map(id));
     assert_eq!(t.admin().apply(action, ids(jobs)).await, Ok(ids(changed)), "{action:?}");
 }
 
-async fn why(t: &Subject, action: BulkAction, n: u64) -> String {
+async fn why(t: &Subject, action: BulkAction<'_>, n: u64) -> String {
     t.admin().explain(action, &[id(n)]).await.unwrap().remove(&id(n)).unwrap().reason
 }
 
@@ -53,7 +53,7 @@ async fn run(t: &Subject, owner: &Owner, jobs: &[ClaimedJob], disposition: &Disp
 /// Applies `action` to all jobs of `query`. Returns the numbers of changed and skipped jobs.
 async fn apply_to_all(
     t: &Subject,
-    action: BulkAction,
+    action: BulkAction<'_>,
     query: &JobQuery,
     mut cursor: Option<SearchCursor>,
     after_step: impl AsyncFn(&[JobId]),

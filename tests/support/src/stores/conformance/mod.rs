@@ -46,6 +46,7 @@ mod stuck;
 mod successors;
 mod transfers;
 mod unwinding;
+mod update;
 mod waits;
 
 use futures_util::future::LocalBoxFuture;
@@ -393,6 +394,16 @@ cases! {
         pruning_continues_after_the_clock_is_corrected,
         bulk_action_skips_jobs_that_finished_after_its_matches_were_counted,
         deleting_an_error_group_deletes_exactly_the_jobs_in_that_group,
+    }
+    update {
+        updated_priority_decides_the_order_of_claims_and_keeps_the_age_of_jobs,
+        update_revokes_an_unstarted_claim_only_if_it_changes_the_job,
+        moved_job_obeys_the_pause_of_its_new_queue_and_keeps_its_unique_key,
+        moved_job_no_longer_inherits_the_queue_of_its_handler,
+        new_start_time_keeps_attempts_serial_order_and_prerequisites,
+        updated_parked_jobs_start_one_by_one_under_their_limit,
+        refused_update_changes_nothing_and_names_its_reason,
+        update_by_filter_counts_each_job_once_although_it_moves_in_the_indexes,
     }
     waits {
         store_lists_every_reason_why_a_job_is_waiting,

@@ -1,7 +1,7 @@
 //! Generates sequences that mix each workload with the write requests that no workload sends.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::encoding::Halted;
@@ -20,7 +20,7 @@ use meshwork_protocol::store::nodes::reports::DEPARTED_KEPT;
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
-use proptest::sample::select;
+use proptest::sample::{select, subsequence};
 
 use super::snapshot::{JOBS, NODES};
 use super::step::{ClaimChoice, Step};
@@ -34,8 +34,7 @@ use crate::stores::*;
 
 pub(super) fn mixed_sequences() -> impl Strategy<Value = Vec<(Step, ClaimChoice)>> {
     let mix = |workload: BoxedStrategy<Step>, ids| {
-        let steps =
-            prop_oneof![12 => workload, 3 => job_step(), 3 => node_step(), 2 => record_step(ids)];
+        let steps = prop_oneof![12 => workload, 3 => job_step(), 2 => some_update(), 3 => node_step(), 2 => record_step(ids)];
         proptest::collection::vec((steps, some_claim_choice()), 1..100)
     };
     prop_oneof![
@@ -57,7 +56,16 @@ pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
     let end =
         |disposition| Step::Finish(Finish::new(vec![FinishedAttempt { claim: held, disposition }]));
     let (age, state) = (Duration::ZERO, JobState::Cancelled);
+    let keyed = unclaimed(JobSpec { key: Some("k".into()), ..spec(10) }, "a");
+    let to_new_lane = JobUpdate::new().queue("q".parse().unwrap());
     let steps = [
+        // The second `Route` must see a lane that the first did not know.
+        Step::Insert(Insert { owner: a(), jobs: vec![keyed] }),
+        Step::Route(node("b"), 0),
+        Step::Update(UpdateJobs { jobs: vec![id(10)], update: to_new_lane }),
+        Step::Route(node("b"), JOBS as usize),
+        Step::Cancel(Cancel { jobs: vec![id(10)] }),
+        Step::Delete(Delete { jobs: vec![id(10)] }),
         Step::Insert(Insert { owner: b(), jobs: vec![claimed(0, &b())] }),
         Step::Retake(Retake { owner: b(), claims: vec![held] }),
         Step::Readopt(Readopt { owner: b(), claims: vec![held] }),
@@ -125,6 +133,27 @@ fn job_step() -> BoxedStrategy<Step> {
         1 => Just(Step::Shrink),
     ]
     .boxed()
+}
+
+/// Generates updates whose start times lie before and after the due and expiry times of other steps.
+pub(super) fn some_update() -> BoxedStrategy<Step> {
+    let jobs = subsequence((0..JOBS).map(id).collect::<Vec<_>>(), 1..=JOBS as usize);
+    let queue = select(vec!["q", "r", "default"]).prop_map(|name| name.parse().unwrap());
+    let delay = select(vec![0, 3, 20]).prop_map(Duration::from_millis);
+    let at =
+        (0_u64..60).prop_map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(START_MS + ms));
+    let (priority, queue) = (proptest::option::of(-1_i16..2), proptest::option::of(queue));
+    (
+        jobs,
+        priority,
+        queue,
+        proptest::option::weighted(0.3, delay),
+        proptest::option::weighted(0.2, at),
+    )
+        .prop_map(|(jobs, priority, queue, delay, at)| {
+            Step::Update(UpdateJobs { jobs, update: JobUpdate::of(priority, queue, delay, at) })
+        })
+        .boxed()
 }
 
 /// Generates steps in which nodes join, report, exchange parcels and leave.

@@ -24,7 +24,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use self::coverage::Unobserved;
-use self::mixed::{mixed_sequences, rare_effects};
+use self::mixed::{mixed_sequences, rare_effects, some_update};
 pub use self::parking::Parking;
 use self::sequence::{CRASH_RULE, Reads, run_sequence};
 use self::step::{ClaimChoice, Step};
@@ -67,6 +67,9 @@ pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Park
             vec![(LimitScope::Key, "k/a"), (LimitScope::Key, "k/b"), (LimitScope::Tenant, "x")];
         prop_oneof![8 => with_limits(step), 1 => some_pause(gates)].boxed()
     });
+    let updates = prop_oneof![6 => with_limits(backlog_step().boxed()), 1 => some_update()];
+    let updates = proptest::collection::vec((updates, some_claim_choice()), 20..80);
+    check_sequences(open, parking, &updates, crate::sized(2, 40));
 }
 
 fn with_limits(step: BoxedStrategy<Step>) -> BoxedStrategy<Step> {

@@ -174,6 +174,10 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         Step::RetryJobs(m) => gives_nothing!(m),
         Step::Prune(m) => gives_nothing!(m),
         Step::RunNow(m) => gives_nothing!(m),
+        Step::Update(m) => {
+            let _checked = both!(CheckUpdate(m.clone()));
+            gives_nothing!(m)
+        }
         Step::CancelUnstarted(m) => gives_nothing!(m),
         Step::Delete(m) => gives_nothing!(m),
         Step::Search(statuses) => {

@@ -58,6 +58,7 @@ pub(super) enum Step {
     RetryJobs(RetryJobs),
     Prune(Prune),
     RunNow(RunNow),
+    Update(UpdateJobs),
     CancelUnstarted(CancelUnstarted),
     Delete(Delete),
     Search(Vec<JobStatus>),
