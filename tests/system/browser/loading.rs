@@ -36,7 +36,7 @@ async fn page_reloads_once_for_a_missing_file_and_then_shows_an_error() {
     let tab = Tab::new().await;
     tab.open(&url).await;
     let loaded = "performance.getEntriesByType('navigation')[0].loadEventEnd > 0";
-    for (path, times) in [("/app/table.js", 1), ("/page.css", 1), ("/vendor/preact.umd.js", 2)] {
+    for (path, times) in [("/app/table.js", 1), ("/page.css", 1), ("/vendor/preact.js", 2)] {
         tab.until(&format!("$('#tiles') && {loaded}")).await;
         faults.lock().unwrap().extend(vec![path; times]);
         tab.value(

@@ -1,8 +1,4 @@
-// Exports the parts of Preact that the page uses. index.html loads the vendored files, which define two globals.
+// Exports the parts of Preact that the page uses.
 
-/** @typedef {{ preact: typeof import("preact"), preactHooks: typeof import("preact/hooks") }} Vendored */
-
-const { preact, preactHooks } = /** @type {Vendored} */ (/** @type {unknown} */ (globalThis));
-
-export const { Fragment, h, options, render } = preact;
-export const { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef, useState } = preactHooks;
+export { Fragment, h, options, render } from "../vendor/preact.js";
+export { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef, useState } from "../vendor/hooks.js";
