@@ -1,5 +1,5 @@
 # Build from the repository root: docker build -f deploy/Dockerfile -t meshwork .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin meshwork

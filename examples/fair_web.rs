@@ -9,7 +9,6 @@
 //! curl localhost:8080/usage
 //! ```
 
-use std::convert::Infallible;
 use std::sync::Mutex;
 
 use actix_web::dev::ServiceRequest;
@@ -28,7 +27,7 @@ fn tenant(request: &ServiceRequest) -> String {
 /// Streams prime numbers without ever waiting, which would monopolize a stock server's worker.
 async fn primes() -> HttpResponse {
     let primes = (2_u64..).filter(|n| (2..=n.isqrt()).all(|divisor| n % divisor != 0));
-    let lines = primes.map(|prime| Ok::<_, Infallible>(Bytes::from(format!("{prime}\n"))));
+    let lines = primes.map(|prime| Ok::<_, !>(Bytes::from(format!("{prime}\n"))));
     HttpResponse::Ok().streaming(stream::iter(lines))
 }
 

@@ -47,7 +47,7 @@ pub fn is_chosen(part: &str, is_default: bool) -> bool {
 /// Returns the heap and stack memory of this process.
 pub fn resident_mb() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| line.strip_circumfix("RssAnon:", "kB"));
     kib.and_then(|it| it.trim().parse::<f64>().ok()).expect("a size") / 1_024.0
 }
 

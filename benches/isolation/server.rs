@@ -1,6 +1,5 @@
 //! The app under test, on a server with one worker.
 
-use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -146,7 +145,7 @@ async fn download(request: HttpRequest, chunks: web::Path<usize>) -> HttpRespons
     let work = worker_for(&request, Duration::from_micros(20));
     HttpResponse::Ok().streaming(stream::iter(0..*chunks).map(move |_| {
         work();
-        Ok::<_, Infallible>(Bytes::from_static(&[b'c'; 1 << 10]))
+        Ok::<_, !>(Bytes::from_static(&[b'c'; 1 << 10]))
     }))
 }
 
@@ -164,7 +163,7 @@ async fn socket(request: HttpRequest, mut payload: web::Payload) -> HttpResponse
                 let message = frame[6..].iter().zip(frame[2..6].iter().cycle()).map(|(a, b)| a ^ b);
                 let echo: Bytes = [0x82, MESSAGE_BYTES as u8].into_iter().chain(message).collect();
                 work();
-                if sender.send(Ok::<_, Infallible>(echo)).await.is_err() {
+                if sender.send(Ok::<_, !>(echo)).await.is_err() {
                     return;
                 }
             }

@@ -280,6 +280,6 @@ pub(crate) fn run_memory(is_quick: bool) -> Value {
 
 fn resident_mib() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| line.strip_circumfix("VmRSS:", "kB"));
     kib.and_then(|kib| kib.trim().parse::<f64>().ok()).map_or(f64::NAN, |kib| kib / 1024.0)
 }

@@ -125,7 +125,7 @@ fn main() -> ExitCode {
             // round than between rounds.
             let ratio = median(figures.iter().map(|[previous, current]| current / previous));
             let of_plain = (!shares.is_empty()).then(|| median(shares));
-            let share = of_plain.map(|it| format!("{it:>10.2}")).unwrap_or_default();
+            let share = of_plain.map_or_default(|it| format!("{it:>10.2}"));
             println!("{figure:<52}{previous:>10.1}{current:>10.1}{ratio:>7.2}{share}");
             rows.push(Row { workload, previous, current, ratio, of_plain });
             if flag("--profile").is_some() {

@@ -82,7 +82,7 @@ async fn output(mesh: Data<Mesh>, id: Path<String>, request: HttpRequest) -> Res
 }
 
 fn event(id: Option<u64>, data: &impl Serialize) -> anyhow::Result<Bytes> {
-    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    let id = id.map_or_default(|id| format!("id: {id}\n"));
     Ok(format!("{id}data: {}\n\n", serde_json::to_string(data)?).into())
 }
 

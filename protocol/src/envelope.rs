@@ -81,7 +81,7 @@ pub(crate) struct Envelope<'a> {
 impl<'a> Envelope<'a> {
     /// Parses `text`, if it is an envelope of this version and of the given kind.
     pub(crate) fn parse(text: &'a str, kind: PayloadKind) -> Option<Self> {
-        let (header, data) = text.strip_prefix(MARKER)?.strip_suffix(END)?.rsplit_once('.')?;
+        let (header, data) = text.strip_circumfix(MARKER, END)?.rsplit_once('.')?;
         let (key, rest) = header.strip_prefix(VERSION)?.strip_prefix('.')?.split_once('.')?;
         let tenant = match rest.strip_prefix(kind.name())?.strip_prefix('.')? {
             "" => None,

@@ -109,7 +109,7 @@ async fn run_node(
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
         Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
         Err(error) => {
-            leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await;
+            let _ = leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await;
             return Err(format!("--http: {error}"));
         }
     };

@@ -66,7 +66,7 @@ impl Write for Log {
 pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
-    let at = panic.location().map(ToString::to_string).unwrap_or_default();
+    let at = panic.location().map_or_default(ToString::to_string);
     let said = panic.payload_as_str().unwrap_or("(no panic message)");
     let trace = std::backtrace::Backtrace::capture();
     if trace.status() == std::backtrace::BacktraceStatus::Captured {

@@ -112,7 +112,7 @@ fn settings_of(
 fn values(toml: &str) -> Vec<(String, String)> {
     let mut table = String::new();
     let values = toml.lines().filter_map(|line| {
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+        if let Some(name) = line.strip_circumfix('[', ']') {
             table = format!("{name}.");
         }
         let (key, value) = line.split_once(" = ")?;

@@ -110,8 +110,7 @@ fn table(status: &ControlStatus) -> String {
     }
     text.push_str(&attention(status));
     for scope in &status.quarantined {
-        let tenant =
-            scope.tenant.as_ref().map(|it| format!(" for tenant {it}")).unwrap_or_default();
+        let tenant = scope.tenant.as_ref().map_or_default(|it| format!(" for tenant {it}"));
         let handler = &scope.handler;
         text.push_str(&format!(
             "quarantined: {handler}{tenant} fails here but not on other nodes\n\n"

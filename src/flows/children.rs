@@ -71,6 +71,6 @@ pub(super) fn step_job_id(
     MailSource(source): &MailSource,
     nth: usize,
 ) -> JobId {
-    let run = run.map(|run| format!("\n{run}")).unwrap_or_default();
+    let run = run.map_or_default(|run| format!("\n{run}"));
     id.child(&format!("\n{source}\n{nth}\n{enqueued_ms}{run}"))
 }

@@ -75,7 +75,7 @@ impl ScheduleStatus {
         let is_late = |tick: &u64| u128::from(now_ms.saturating_sub(*tick)) > GRACE.as_millis();
         Self {
             undeclared: definition.source != ScheduleSource::Added && !is_declared,
-            options: definition.job.as_deref().map(template::options).unwrap_or_default(),
+            options: definition.job.as_deref().map_or_default(template::options),
             name: definition.name,
             handler: definition.handler,
             cron: definition.cron,

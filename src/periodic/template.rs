@@ -57,7 +57,7 @@ pub(super) fn decode(json: &str) -> Result<UntypedEnqueue, String> {
 
 /// Returns the job options of a stored template, or empty options if it is unreadable.
 pub(super) fn options(json: &str) -> EnqueueOptions {
-    let mut options = read(json).map(|job| job.options).unwrap_or_default();
+    let mut options = read(json).map_or_default(|job| job.options);
     options.id = None;
     options
 }

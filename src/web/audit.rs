@@ -117,7 +117,7 @@ pub(super) async fn log_changes(
     }
     Ok(response.map_body(|head, body| {
         let body = body.try_into_bytes();
-        let result = body.as_deref().map(result_of).unwrap_or_default();
+        let result = body.as_deref().map_or_default(result_of);
         write_entry!("meshwork::audit", entry, Some(head.status), &result);
         body.map_or_else(|stream| stream, BoxBody::new)
     }))

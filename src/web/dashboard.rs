@@ -339,9 +339,11 @@ macro_rules! proof {
 
 proof!(
     /// Admits every request, without a check.
-    Anybody, async |_, _| Ok(())
+    Anybody,
+    async |_, _| Ok(())
 );
 proof!(
     /// Admits requests that may read the metrics.
-    Scraper, Access::may_scrape
+    Scraper,
+    Access::may_scrape
 );

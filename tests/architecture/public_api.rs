@@ -62,7 +62,7 @@ fn fields(fields: &Fields) -> String {
             private = true;
             continue;
         }
-        let name = field.ident.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
+        let name = field.ident.as_ref().map_or_default(|name| format!("{name}: "));
         shown.push(format!("pub {name}{}", line(&field.ty)));
     }
     if private {
@@ -194,7 +194,7 @@ fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<
         let mut items = home.file.syntax.items.iter();
         let item = items.rfind(|item| name_of(item).as_ref() == Some(&item_name));
         let mut text = String::new();
-        for described in item.map(describe).unwrap_or_default() {
+        for described in item.map_or_default(describe) {
             writeln!(text, "{described}").unwrap();
         }
         for implemented in implementations(&libraries.0[home.library], &item_name) {

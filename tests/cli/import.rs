@@ -1,5 +1,6 @@
 //! Tests the formats and the dependency rules of `meshwork enqueue --from`.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
@@ -335,7 +336,7 @@ fn line_with_own_traceparent_does_not_inherit_tracestate() {
     assert_eq!(it.arguments.len(), 2, "{it:?}");
     let (listed, ..) = run(importer.0.path(), &["jobs", "--json"]);
     let with_state: Vec<_> = listed.lines().filter(|line| line.contains("v=1")).collect();
-    assert!(matches!(with_state[..], [line] if line.contains(&parent(1))), "{listed}");
+    assert_matches!(with_state[..], [line] if line.contains(&parent(1)), "{listed}");
 }
 
 #[test]

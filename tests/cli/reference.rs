@@ -58,8 +58,7 @@ fn cli_reference_page_matches_the_help_texts() {
 fn grouped_help_lists_each_command_once() {
     let print = |args: &[&str]| String::from_utf8(Sandbox::default().run(args).stdout).unwrap();
     let script = print(&["completions", "bash"]);
-    let cases =
-        script.lines().filter_map(|it| it.trim().strip_prefix("meshwork,")?.strip_suffix(')'));
+    let cases = script.lines().filter_map(|it| it.trim().strip_circumfix("meshwork,", ')'));
     let mut commands: Vec<_> = cases.filter(|name| *name != "help").collect();
     commands.sort_unstable();
     for flag in ["-h", "--help", "help"] {

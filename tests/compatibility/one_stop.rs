@@ -83,7 +83,7 @@ fn sqlite_migration_is_refused_until_every_lease_has_ended() {
         } else {
             let report = r#"
                 REPLACE INTO node_reports SELECT seq, 0, '{"lease_term_ms":3600000}' FROM nodes WHERE id IN ('x', 'y')"#;
-            let report = Some(report).filter(|_| version < 9);
+            let report = (version < 9).then_some(report);
             run("UPDATE nodes SET reaped = 1 WHERE id NOT IN ('x', 'y')");
             run(&leases("nodes", report, 30));
             assert_commands_refuse(db, version);
@@ -125,7 +125,7 @@ fn postgres_migration_is_refused_until_every_lease_has_ended() {
             let report = r#"
                 INSERT INTO meshwork.node_reports (node, generation, reported_ms, report)
                 SELECT seq, 1, 0, '{"lease_term_ms":3600000}' FROM meshwork.nodes WHERE id IN ('x', 'y') ON CONFLICT DO NOTHING"#;
-            let report = Some(report).filter(|_| version < 4);
+            let report = (version < 4).then_some(report);
             run("UPDATE meshwork.nodes SET reaped = true WHERE id NOT IN ('x', 'y')");
             run(&leases("meshwork.nodes", report, 30));
             assert_all_refuse();

@@ -1,6 +1,7 @@
 //! Tests that a graceful shutdown breaks no pooled connection that is in use, whether a job or the
 //! application opened it.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
@@ -120,7 +121,7 @@ async fn stop_during_a_job(is_awaited: bool) {
         }
     };
     let (served, ()) = tokio::join!(mesh.serve(server, move || handle.stop(true), LIMIT), user);
-    assert!(matches!(served, Ok((Some(Ok(())), _))));
+    assert_matches!(served, Ok((Some(Ok(())), _)));
     assert_eq!(
         database.ask("postgres", "SELECT concat(state, error) FROM meshwork.job"),
         "succeeded"

@@ -1,5 +1,6 @@
 //! The sample application that each driver's test uses.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::jobs::Place;
@@ -44,6 +45,6 @@ pub async fn check(mesh: Mesh, undone: Ticket<Double>, batch: [Ticket<Double>; 3
     for (ticket, expected) in batch.iter().zip([2, 2, 6]) {
         assert_eq!(mesh.outcome(ticket).await, Ok(Outcome::Succeeded(expected)));
     }
-    assert!(matches!(mesh.outcome(&undone).await, Err(OutcomeError::NoSuchJob(_))));
+    assert_matches!(mesh.outcome(&undone).await, Err(OutcomeError::NoSuchJob(_)));
     mesh.shutdown(Duration::from_secs(5)).await;
 }

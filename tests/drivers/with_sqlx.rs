@@ -1,5 +1,7 @@
 //! Tests sqlx, with SQLite and PostgreSQL.
 
+use std::assert_matches;
+
 use meshwork::prelude::*;
 use meshwork::sql::sqlx::{Error, enqueue, enqueue_in_schema};
 use meshwork_test_support::postgres::Server;
@@ -16,9 +18,7 @@ async fn only_committed_jobs_run_with_sqlite() {
     let pool = SqlitePool::connect_with(options).await.unwrap();
     sqlx::query(MIGRATION).execute(&pool).await.unwrap();
     let no_store = enqueue(&pool, Enqueue::new(&Double(9))).await;
-    assert!(
-        matches!(no_store, Err(Error::Database(e)) if e.to_string().contains("meshwork_inbox"))
-    );
+    assert_matches!(no_store, Err(Error::Database(e)) if e.to_string().contains("meshwork_inbox"));
     let mesh = shop::start(Store::shared_file(&path)).await;
 
     let mut tx = pool.begin_with("BEGIN IMMEDIATE").await.unwrap();
@@ -61,7 +61,7 @@ async fn only_committed_jobs_run_with_postgres() {
     sqlx::query(WRITE).execute(&mut *tx).await.unwrap();
     // An invalid job is refused before it could abort the transaction.
     let invalid = enqueue(&mut *tx, Enqueue::new(&Double(9)).max_attempts(0)).await;
-    assert!(matches!(invalid, Err(Error::Invalid(EnqueueError::NoAttempts))));
+    assert_matches!(invalid, Err(Error::Invalid(EnqueueError::NoAttempts)));
     assert!(enqueue(&mut *tx, Batch::new()).await.unwrap().accepted().is_empty());
     let (batch, places) = shop::batch();
     let elsewhere = enqueue_in_schema(&mut *tx, "other", batch.clone()).await.unwrap();

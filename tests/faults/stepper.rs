@@ -678,7 +678,7 @@ fn is_right(end: &Completion<'_>) -> bool {
 fn tags(mut told: PipeReader) -> Vec<u64> {
     let mut bytes = Vec::new();
     told.read_to_end(&mut bytes).unwrap();
-    bytes.chunks_exact(8).map(|tag| u64::from_le_bytes(tag.try_into().unwrap())).collect()
+    bytes.as_chunks::<8>().0.iter().map(|tag| u64::from_le_bytes(*tag)).collect()
 }
 
 /// The instructions of one run of an operation.

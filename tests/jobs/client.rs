@@ -1,5 +1,7 @@
 //! Tests `Client`, which enqueues jobs without a node.
 
+use std::assert_matches;
+
 use meshwork::Client;
 use meshwork::jobs::UntypedEnqueue;
 use meshwork::prelude::*;
@@ -62,7 +64,7 @@ async fn untyped_job_uses_the_default_queue_if_the_handler_queue_is_invalid() {
     let test = TestMesh::start(Mesh::builder("test").job(run)).await.unwrap();
     let client = test.client().await;
     let error = client.enqueue(Enqueue::new(&Misfiled)).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::BadName { what: "queue", .. }), "{error}");
+    assert_matches!(error, EnqueueError::BadName { what: "queue", .. }, "{error}");
     let job = UntypedEnqueue::new("misfiled", &Misfiled).unwrap();
     let job = client.enqueue_untyped(job).await.unwrap();
     assert_eq!(test.drain().await.succeeded, 1);

@@ -1,5 +1,6 @@
 //! Tests that the default settings neither lose, repeat nor mix up work.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,7 +119,7 @@ async fn call_does_not_wait_out_an_outage() {
 
     let note = |text: &str| Book::message("k", &Note(text.into()));
     let called = test.run_until(test.mesh().call(note("fail"))).await;
-    assert!(matches!(called, Err(CallError::Stalled(ActorStall::Failing { .. }))), "{called:?}");
+    assert_matches!(called, Err(CallError::Stalled(ActorStall::Failing { .. })));
     assert!(test.enqueued::<Note>().await.is_empty(), "the message is withdrawn");
 
     let ahead = test.mesh().enqueue(note("fail")).await.unwrap().id();
@@ -134,8 +135,8 @@ async fn real_call_ends_after_fifteen_seconds_of_failures() {
     let mesh = node(&Log::default()).store(Store::memory()).job(fail).start().await.unwrap();
     let message = Book::message("k", &Note("fail".into()));
     let (job, message) = tokio::join!(mesh.call(Work("error".into())), mesh.call(message));
-    assert!(matches!(job, Err(CallError::Retrying { .. })), "{job:?}");
-    assert!(matches!(message, Err(CallError::Stalled(ActorStall::Failing { .. }))), "{message:?}");
+    assert_matches!(job, Err(CallError::Retrying { .. }));
+    assert_matches!(message, Err(CallError::Stalled(ActorStall::Failing { .. })));
 }
 
 #[test_macros::actix]
@@ -201,7 +202,7 @@ async fn only_a_retry_by_id_repeats_a_job_that_runs_once() {
     let mesh = start().await;
     mesh.outcome(&tickets[2]).await.unwrap().into_result().unwrap();
     for ticket in &tickets[..2] {
-        assert!(matches!(mesh.outcome(ticket).await, Ok(Outcome::Interrupted { .. })));
+        assert_matches!(mesh.outcome(ticket).await, Ok(Outcome::Interrupted { .. }));
         assert!(mesh.retry(ticket).await.unwrap());
     }
     eventually("both repeat", async || log.count("one") + log.count("once") == 4).await;
@@ -372,5 +373,5 @@ async fn schedule_runs_its_latest_missed_tick_in_a_test() {
 #[test_macros::actix]
 async fn node_without_a_store_does_not_start() {
     let error = Mesh::builder("a").start().await.unwrap_err();
-    assert!(matches!(error, StartError::Config(ConfigError::NoStore)), "{error}");
+    assert_matches!(error, StartError::Config(ConfigError::NoStore), "{error}");
 }

@@ -1,5 +1,6 @@
 //! Tests durable actors in a `TestMesh` and on real nodes.
 
+use std::assert_matches;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -301,7 +302,7 @@ async fn messages_wait_for_a_node_that_can_read_or_upgrade_the_actor_state() {
         let error = async || mesh.lookup(vec![job]).await.unwrap().remove(0).last_error;
         eventually(reason, async || error().await.is_some_and(|it| it.contains(reason))).await;
         let state = mesh.actor_state::<Text>(&Tenant::default_tenant(), "k").await;
-        assert!(matches!(state, Err(StateError::NotDecoded(_))));
+        assert_matches!(state, Err(StateError::NotDecoded(_)));
         mesh.shutdown(HOUR).await;
     }
     // The nodes swap names between the rounds, so that the old node owns the actor key in one

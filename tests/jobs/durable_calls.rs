@@ -1,5 +1,6 @@
 //! Tests calls to durable actors on real nodes, under backlogs, failures, limits and deployments.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -279,8 +280,9 @@ async fn slow_call_becomes_a_running_job_that_can_be_cancelled_or_drained() {
     };
     let (replies, ()) =
         tokio::join!(join_all(ids.map(|id| a.call(to(id, &Pay::Later).id(id)))), operator);
-    assert!(
-        matches!(replies[..], [Err(CallError::Failed(_)), Ok(Receipt { cents: 1, .. })]),
+    assert_matches!(
+        replies[..],
+        [Err(CallError::Failed(_)), Ok(Receipt { cents: 1, .. })],
         "{replies:?}"
     );
     assert_eq!(shop.log.take(), ["Later"; 2]);
@@ -446,7 +448,7 @@ async fn call_reports_deadlock_only_if_callers_hold_all_permits() {
             // Keep running while the other job checks whether its call is deadlocked.
             tokio::time::sleep(Duration::from_secs(2)).await;
         } else if let Err(error) = cx.mesh()?.call(to("k", &Pay::Now)).await {
-            assert!(matches!(error, CallError::Deadlock(_)), "{error}");
+            assert_matches!(error, CallError::Deadlock(_), "{error}");
             shop.log.add("deadlock");
         }
         Ok(())
@@ -569,7 +571,7 @@ async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_k
         cx: JobContext,
     ) -> Result<(), JobError> {
         let reply = cx.mesh()?.call(Enqueue::<Pay>::clone(&message)).await;
-        assert!(matches!(reply, Err(CallError::Deadlock(_))), "{reply:?}");
+        assert_matches!(reply, Err(CallError::Deadlock(_)));
         Ok(())
     }
     let new = || to("k", &Pay::Now);
@@ -624,7 +626,7 @@ async fn load_shedding_rejects_calls_only_to_the_overloaded_actor() {
     a.cancel(&first).await.unwrap();
     eventually("the second runs", async || shop.log.count("Later") == 2).await;
     let reply = tokio::time::timeout(HOUR / 60, a.call(to("k", &Pay::Now))).await.unwrap();
-    assert!(matches!(reply, Err(CallError::Enqueue(EnqueueError::Overloaded { .. }))), "{reply:?}");
+    assert_matches!(reply, Err(CallError::Enqueue(EnqueueError::Overloaded { .. })));
     a.call(to("other", &Pay::Now)).await.unwrap();
     shop.gate.close();
     eventually("it recovers", async || a.call(to("k", &Pay::Now)).await.is_ok()).await;

@@ -1,5 +1,6 @@
 //! Tests failure handlers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::prelude::*;
@@ -90,9 +91,7 @@ async fn dead_flow_stays_retryable_and_a_halt_is_not_reported() {
 #[test_macros::actix]
 async fn failure_handler_without_its_job_is_refused() {
     let Err(error) = node(&Log::default()).start().await else { panic!("the node has started") };
-    assert!(
-        matches!(&error, StartError::Registration { name, problem }
-            if name == "export#failure" && problem.contains("`export`, which is not registered")),
-        "{error}"
-    );
+    assert_matches!(&error, StartError::Registration { name, problem }
+            if name == "export#failure" && problem.contains("`export`, which is not registered"),
+        "{error}");
 }

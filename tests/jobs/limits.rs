@@ -1,5 +1,6 @@
 //! Tests mesh-wide limits through the public API.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -221,7 +222,7 @@ async fn invalid_limits_and_limit_keys_are_rejected() {
     }
     for key in [String::new(), "a\0".into(), "k".repeat(257)] {
         let refused = mesh.enqueue(webhook("acme", false).limit(key)).await;
-        assert!(matches!(refused, Err(EnqueueError::BadLimitKey(_))), "{refused:?}");
+        assert_matches!(refused, Err(EnqueueError::BadLimitKey(_)));
     }
     assert_eq!(mesh.limits().await.unwrap(), []);
 }

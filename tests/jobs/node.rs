@@ -1,5 +1,6 @@
 //! Tests jobs, outcomes and failures on a single node.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ async fn job_enqueued_by_method_or_message_returns_outcome() {
     let report = mesh.shutdown(Duration::from_secs(5)).await;
     assert!(report.finished && report.retired, "{report:?}");
     assert_eq!(mesh.stopped().await, StopReason::ShutDown);
-    assert!(matches!(mesh.enqueue(Enqueue::new(&Add(1, 1))).await, Err(EnqueueError::Stopping)));
+    assert_matches!(mesh.enqueue(Enqueue::new(&Add(1, 1))).await, Err(EnqueueError::Stopping));
 }
 
 #[test_macros::actix]
@@ -241,7 +242,7 @@ async fn missing_handler_data_fails_startup() {
 fn start_without_actix_system_suggests_remedy() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let error = runtime.block_on(worker().start()).unwrap_err();
-    assert!(matches!(error, StartError::NoSystem), "{error}");
+    assert_matches!(error, StartError::NoSystem, "{error}");
     let outcome = runtime.block_on(async {
         let mesh = worker().start_on_own_thread().await.unwrap();
         let ticket = mesh.enqueue(Enqueue::new(&Add(1, 2))).await.unwrap();
@@ -297,7 +298,7 @@ async fn mixed_batch_returns_a_typed_ticket_for_each_job() {
 
     let unknown = Batch::new().with(Enqueue::new(&Add(1, 1))).with(Enqueue::new(&Unregistered));
     let error = mesh.enqueue_batch(unknown).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::UnknownHandler(_)), "{error}");
+    assert_matches!(error, EnqueueError::UnknownHandler(_), "{error}");
     assert_eq!(mesh.counts().await.unwrap().total(), 2, "all are stored, or none");
     mesh.shutdown(Duration::from_secs(5)).await;
 }
@@ -374,7 +375,7 @@ async fn max_attempts_defaults_to_handler_option_and_must_be_positive() {
         .start()
         .await
         .unwrap_err();
-    assert!(matches!(&error, StartError::NoAttempts(name) if name == "unheard"), "{error}");
+    assert_matches!(&error, StartError::NoAttempts(name) if name == "unheard", "{error}");
 }
 
 /// A user-defined extractor.
@@ -411,7 +412,7 @@ async fn custom_extractor_reads_job_context() {
     mesh.shutdown(Duration::from_secs(5)).await;
     let error =
         Mesh::builder("worker-1").store(Store::memory()).job(extracted).start().await.unwrap_err();
-    assert!(matches!(error, StartError::MissingData { .. }), "{error}");
+    assert_matches!(error, StartError::MissingData { .. }, "{error}");
 }
 
 #[cfg(feature = "settings")]

@@ -1,5 +1,6 @@
 //! Tests writing and reading the output of jobs.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -342,7 +343,7 @@ async fn output_stream_fails_if_its_job_is_deleted_between_two_store_reads() {
         let ticket = mesh.enqueue(Enqueue::new(&Flow).id(id)).await.unwrap();
         _ = mesh.outcome(&ticket).await;
         let updates: Vec<_> = mesh.output::<usize, _>(&ticket, 0).collect().await;
-        assert!(matches!(updates[..], [Err(OutcomeError::NoSuchJob(_))]), "{updates:?}");
+        assert_matches!(updates[..], [Err(OutcomeError::NoSuchJob(_))], "{updates:?}");
         mesh.shutdown(Duration::ZERO).await;
     }
 }

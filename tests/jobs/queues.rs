@@ -1,5 +1,6 @@
 //! Tests pausing and resuming queues across the mesh.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -115,8 +116,8 @@ async fn job_can_override_queue_and_invalid_name_is_rejected() {
     let elsewhere = mesh.enqueue(Enqueue::new(&Deliver).queue("default")).await.unwrap();
     assert_eq!(values(&mesh, &[elsewhere]).await, ["default"]);
     let refused = mesh.enqueue(Enqueue::new(&Report).queue("two words")).await;
-    assert!(matches!(refused, Err(EnqueueError::BadName { what: "queue", .. })));
-    assert!(matches!(mesh.pause_queue("").await, Err(QueueError::BadName(_))));
+    assert_matches!(refused, Err(EnqueueError::BadName { what: "queue", .. }));
+    assert_matches!(mesh.pause_queue("").await, Err(QueueError::BadName(_)));
     mesh.shutdown(Duration::ZERO).await;
 }
 

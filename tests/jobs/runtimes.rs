@@ -1,6 +1,7 @@
 //! Tests handlers in tokio programs: their runtime, their errors, and `TestMesh` under each kind of
 //! test runtime.
 
+use std::assert_matches;
 use std::future::pending;
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -150,7 +151,7 @@ async fn test_with_a_paused_tokio_clock_skips_sleeps_but_enforces_job_timeouts()
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_handler_runs_on_the_runtime_of_the_application() {
     async fn moved(act: Act, cx: JobContext) -> Result<u32, JobError> {
-        assert!(matches!(act, Act::BlockInPlace), "unlucky");
+        assert_matches!(act, Act::BlockInPlace, "unlucky");
         let count = cx.mesh()?.call(Counter::message("a", &Count)).await?;
         Ok(block_in_place(|| count))
     }
@@ -275,8 +276,6 @@ async fn job_is_retried_until_its_retry_period_has_elapsed() {
         }
         assert!(test.now() >= began + period);
         let outcome = test.outcome(&ticket).await;
-        assert!(
-            matches!(outcome, Some(Outcome::Failed { attempts: n, .. }) if attempts.contains(&n))
-        );
+        assert_matches!(outcome, Some(Outcome::Failed { attempts: n, .. }) if attempts.contains(&n));
     }
 }

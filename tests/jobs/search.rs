@@ -1,5 +1,6 @@
 //! Tests searching for jobs, updating them, running them early and deleting them through a node.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,10 +46,7 @@ async fn sleeping_jobs_can_be_searched_woken_and_deleted() {
         assert_eq!(mesh.outcome(&ada).await, Ok(Outcome::Succeeded("Ada".into())));
         let (outcome, deleted) = tokio::join!(mesh.outcome(&bob), mesh.delete_jobs(vec![bob.id()]));
         assert_eq!(deleted, Ok(vec![bob.id()]));
-        assert!(
-            matches!(outcome, Ok(Outcome::Cancelled) | Err(OutcomeError::NoSuchJob(_))),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Ok(Outcome::Cancelled) | Err(OutcomeError::NoSuchJob(_)));
         assert_eq!(mesh.job_details(bob.id()).await, Ok(None));
         mesh.shutdown(Duration::from_secs(5)).await;
     }

@@ -1,5 +1,6 @@
 //! Tests singletons on real nodes: calls, panics, drains, partitions, crashes and pauses.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -209,7 +210,7 @@ async fn invalid_and_duplicate_names_fail_the_start() {
             .singleton_with(singleton)
             .start()
             .await;
-        assert!(matches!(started, Err(meshwork::StartError::Registration { .. })));
+        assert_matches!(started, Err(meshwork::StartError::Registration { .. }));
     }
 }
 
@@ -273,7 +274,7 @@ async fn calls_queued_at_a_drained_singleton_go_to_its_next_instance() {
         // calls, which ensures that they are queued before the drain begins.
         for _ in 0..2 {
             let reply = b.call_singleton("feed", Echo(1_u8)).await;
-            assert!(matches!(reply, Err(SingletonError::InvalidMessage(_))), "{reply:?}");
+            assert_matches!(reply, Err(SingletonError::InvalidMessage(_)));
         }
         a.shutdown(HOUR).await;
     };

@@ -1,5 +1,6 @@
 //! Tests how a node's capacity is shared among tenants and handlers.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -178,7 +179,7 @@ async fn load_shedding_rejects_only_the_overloaded_tenant() {
     assert_eq!(mesh.metrics().jobs_shed, 1);
     // `signal_or_start` cannot start a new job either, but can still signal an existing one.
     let sent = signal("new").await;
-    assert!(matches!(sent, Err(meshwork::SignalError::Rejected(EnqueueError::Overloaded { .. }))));
+    assert_matches!(sent, Err(meshwork::SignalError::Rejected(EnqueueError::Overloaded { .. })));
     assert_eq!(signal("held").await.unwrap().id(), holder.id());
     gate.add_permits(1_000_000);
     let other = mesh.enqueue(job("other")).await.unwrap();

@@ -5,6 +5,7 @@
 //! file. On each node, a quiet tenant enqueues one job at a time throughout. All CPUs are busy
 //! during the flood. `MESHWORK_FLOOD_JOBS` sets the number of jobs in the flood.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
@@ -176,7 +177,7 @@ fn tenant_flood_does_not_delay_probes_leases_or_other_tenants() {
         nodes.push(node);
     }
     for node in &mut nodes {
-        assert!(matches!(node.receive(), Response::Measured));
+        assert_matches!(node.receive(), Response::Measured);
     }
     let saturation = Saturation::start();
     let Response::Flooded(flood) = nodes[0].ask(&Request::Flood { jobs }) else {

@@ -1,5 +1,6 @@
 //! Tests that nodes discover each other, share work and survive each other's failures.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -329,7 +330,7 @@ async fn node_cannot_start_with_the_id_of_a_live_node() {
     let store = shared_store();
     let first = node("twin", &store).start().await.unwrap();
     let error = node("twin", &store).start().await.unwrap_err();
-    assert!(matches!(&error, StartError::IdInUse { holder, .. } if *holder == first.gossip_addr()));
+    assert_matches!(&error, StartError::IdInUse { holder, .. } if *holder == first.gossip_addr());
     first.shutdown(Duration::from_secs(5)).await;
     let again = node("twin", &store).start().await.unwrap();
     assert!(again.generation() > first.generation());
@@ -342,7 +343,7 @@ async fn peers_see_the_tags_of_a_node_and_later_changes_to_them() {
     let a = node("a", &store).tags([("zone", "eu"), ("role", "db")]).start().await.unwrap();
     let b = node("b", &store).seed(a.gossip_addr().to_string()).start().await.unwrap();
     all_see(&b, 2).await;
-    let of_a = |b: &Mesh| b.members().get(a.id()).map(|a| a.tags.clone()).unwrap_or_default();
+    let of_a = |b: &Mesh| b.members().get(a.id()).map_or_default(|a| a.tags.clone());
     assert_eq!(of_a(&b).get("zone"), Some("eu"));
     let mut events = b.events();
     a.set_tags(Tags::new([("zone", "us")]).unwrap());
@@ -452,7 +453,7 @@ async fn drain_releases_unstarted_jobs() {
     let heir = node("heir", &store).start().await.unwrap();
     for ticket in tickets {
         let outcome = heir.outcome(&ticket).await.unwrap();
-        assert!(matches!(outcome, Outcome::Succeeded(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Succeeded(_));
     }
     heir.shutdown(Duration::from_secs(5)).await;
 }
@@ -481,7 +482,7 @@ async fn reaped_node_reregisters_and_all_jobs_finish() {
     assert!(!reaped.buffered.is_empty() && !reaped.interrupted.is_empty(), "{reaped:?}");
     for ticket in tickets {
         let outcome = mesh.outcome(&ticket).await.unwrap();
-        assert!(matches!(outcome, Outcome::Succeeded(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Succeeded(_));
     }
     assert!(mesh.generation() > before, "it registered again");
     assert_eq!(mesh.metrics().leases_lost, 1);
@@ -647,7 +648,7 @@ async fn only_one_of_two_racing_nodes_with_same_id_starts() {
     let both = [node("twin", &store).start(), node("twin", &store).start()];
     let (lives, refused): (Vec<_>, Vec<_>) =
         futures_util::future::join_all(both).await.into_iter().partition(Result::is_ok);
-    assert!(matches!(refused[..], [Err(StartError::IdInUse { .. })]), "{refused:?}");
+    assert_matches!(refused[..], [Err(StartError::IdInUse { .. })], "{refused:?}");
     for mesh in lives {
         shut_down_all(&[mesh.unwrap()]).await;
     }

@@ -1,6 +1,7 @@
 //! Tests deadlines in processes that are paused, in another PID namespace or not disposable, and
 //! how workers exit.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
@@ -79,7 +80,7 @@ fn stuck_worker() {
         assert!(error.contains("stuck in a pass"), "{error}");
         let _worker = pool.worker(1);
         let outcome = mesh.outcome(&ticket).await.unwrap();
-        assert!(matches!(outcome, Outcome::Succeeded(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Succeeded(_));
         mesh.shutdown(LIMIT).await;
     });
 }

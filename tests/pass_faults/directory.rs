@@ -1,5 +1,6 @@
 //! Tests pass directories that are removed while in use, or are too small for their processes.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -47,13 +48,13 @@ fn disappears(remove: fn(&Path)) {
             assert!(reason.contains(&expected), "{reason}");
         }
         let idle = passes.client().recv().await;
-        assert!(matches!(idle, Err(CallError::Submit(SubmitError::DirectoryRemoved))), "{idle:?}");
+        assert_matches!(idle, Err(CallError::Submit(SubmitError::DirectoryRemoved)));
         passes.shutdown(LIMIT).await;
     });
     // The pool's client runs no actors, and must notice the removal by itself.
     assert_eq!(pool.next().outcome, PassOutcome::DirectoryRemoved);
     let refused = pool.client.submit(&Pass::named("echo", vec![]));
-    assert!(matches!(refused, Err(SubmitError::DirectoryRemoved)), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::DirectoryRemoved));
     let (status, stderr) = worker.exit();
     assert!(status.code() == Some(1) && stderr.contains(&expected), "{status}: {stderr}");
     let (_, stderr) = application.exit();

@@ -24,7 +24,7 @@ impl History<'_> {
             self.order.fate,
             OrderScenario::Unconfirmed | OrderScenario::Refused | OrderScenario::OutOfStock
         );
-        match actions.strip_prefix(&[Action::Screen]).unwrap_or(&actions) {
+        match actions.trim_prefix(&[Action::Screen]) {
             [Action::Pay, Action::Ship, Action::Mail { .. }] => !is_refund_due,
             [Action::Pay, Action::Refund] => is_refund_due,
             _ => false,

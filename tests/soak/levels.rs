@@ -33,7 +33,7 @@ pub(crate) fn check(entries: &[Entry], began_ms: u64, quarter: Duration) -> Vec<
     let mut row = |name: &str, figures: [f64; 4], limit: Option<f64>| {
         let ratio = figures[3] / figures[1];
         let cells = figures.map(|figure| format!("{figure:9.1}")).join(" | ");
-        let shown = limit.map(|limit| format!("{limit:.2}")).unwrap_or_default();
+        let shown = limit.map_or_default(|limit| format!("{limit:.2}"));
         println!("| {name:<50} | {cells} | {ratio:7.2} | {shown:>7} |");
         if limit.is_some_and(|limit| ratio.is_nan() || ratio > limit) {
             problems.push(format!("{name} went from {:.1} to {:.1}", figures[1], figures[3]));

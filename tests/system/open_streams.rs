@@ -1,6 +1,6 @@
 //! Stops an axum service as the manual shows, while browsers hold streams open.
 
-use std::convert::Infallible;
+use std::assert_matches;
 use std::future::IntoFuture;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -66,8 +66,7 @@ async fn stopping_the_server_ends_response_streams_but_not_the_subscriptions_of_
         lines(mesh.events()),
     ];
     let job_events = mesh.job_events(8);
-    let body =
-        Body::from_stream(futures_util::stream::select_all(streams).map(Ok::<_, Infallible>));
+    let body = Body::from_stream(futures_util::stream::select_all(streams).map(Ok::<_, !>));
     let body = Arc::new(Mutex::new(Some(body)));
     let respond = move || std::future::ready(body.lock().unwrap().take().unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -89,7 +88,7 @@ async fn stopping_the_server_ends_response_streams_but_not_the_subscriptions_of_
     };
     let (served, ()) =
         tokio::join!(mesh.serve(server.into_future(), async move || drop(stop), LIMIT), browser);
-    assert!(matches!(served, Ok((Some(Ok(())), _))), "the server has not finished");
+    assert_matches!(served, Ok((Some(Ok(())), _)), "the server has not finished");
     assert_eq!(*heard.lock().unwrap(), Some(Delivery::Event(7)));
     let has_ended = job_events
         .any(|it| std::future::ready(matches!(it, Delivery::Event(JobEvent::Ended { .. }))));

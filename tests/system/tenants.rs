@@ -1,5 +1,6 @@
 //! Tests a tenant's page of runs and its erasure, on every store.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -166,7 +167,7 @@ async fn page_of_runs_has_only_the_top_level_jobs_of_its_tenant() {
         let ([render], [order]) = (&first.jobs[..], &second.jobs[..]) else { panic!("{second:?}") };
         assert_eq!((render.status, &*render.waits_for), (JobStatus::Running, &[][..]));
         assert_eq!(render.progress.as_ref().map(|it| (it.done, it.total)), Some((1, 2)));
-        assert!(matches!(order.waits_for[..], [WaitReason::Snooze { .. }]), "{order:?}");
+        assert_matches!(order.waits_for[..], [WaitReason::Snooze { .. }], "{order:?}");
         assert_eq!(second.next, None);
         mesh.shutdown(Duration::ZERO).await;
     }

@@ -167,7 +167,7 @@ impl Admin<'_> {
 
     /// Reads a job's most recent failed attempts, and its current or final attempt.
     pub async fn attempts(self, job: JobId) -> StoreResult<Vec<AttemptRecord>> {
-        Ok(self.record(job).await?.map(|record| record.attempts).unwrap_or_default())
+        Ok(self.record(job).await?.map_or_default(|record| record.attempts))
     }
 
     /// Adds the options and wait reasons to one page of jobs.

@@ -1,7 +1,6 @@
 //! The sending end of a stream of `Courier`.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -100,7 +99,7 @@ impl Outbound {
         &self,
         mut writer: ChannelWriter,
         session: &OutboundSession,
-    ) -> Result<Infallible, LinkError> {
+    ) -> Result<!, LinkError> {
         let PeerQueue { outbox, wake_writer, has_sent } = &*self.queue;
         loop {
             let (now, is_empty) = (session.now(), self.queue.is_empty());

@@ -195,7 +195,7 @@ impl LeaseKeeper {
         let (release, metrics) =
             (self.recipients.store.release.clone(), self.setup.metrics.clone());
         let released = async move {
-            let claims = list.await.map(|holdings| holdings.unstarted).unwrap_or_default();
+            let claims = list.await.map_or_default(|holdings| holdings.unstarted);
             if claims.is_empty() {
                 return 0;
             }

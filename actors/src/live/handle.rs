@@ -254,7 +254,7 @@ impl Live {
         let room = self.room(topic, bytes).await?;
         let (caller, confirmed) = oneshot::channel();
         self.send(HubCommand::Forward(topic.clone(), message, room, caller))?;
-        confirmed.await.map_err(|_| LiveError::Stopped)?.then_some(()).ok_or(LiveError::Unconfirmed)
+        confirmed.await.map_err(|_| LiveError::Stopped)?.ok_or(LiveError::Unconfirmed)
     }
 
     /// Announces a commit, if `subject` has subscribers.

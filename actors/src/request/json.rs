@@ -37,7 +37,7 @@ impl From<serde_json::Error> for JsonError {
     fn from(e: serde_json::Error) -> Self {
         let text = e.to_string();
         let position = format!(" at line {} column {}", e.line(), e.column());
-        let what = text.strip_suffix(&position).unwrap_or(&text);
+        let what = text.trim_suffix(&position);
         let kind = if e.is_data() { "" } else { "invalid JSON: " };
         Self(match e.line() {
             1 => format!("{kind}{what}, at column {}", e.column()),

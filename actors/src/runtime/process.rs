@@ -87,7 +87,7 @@ pub fn have_handlers_ended(name: &str) -> bool {
 /// Returns whether the named process has exited, or `None` if that is unknown, for example because
 /// it runs on another machine or in another container.
 pub fn has_ended(name: &str) -> Option<bool> {
-    let name = name.strip_prefix(WITH_WORKERS).unwrap_or(name);
+    let name = name.trim_prefix(WITH_WORKERS);
     let (before, start) = name.rsplit_once(' ')?;
     let (machine, pid) = before.rsplit_once(' ')?;
     let (start, pid): (u64, u32) = (start.parse().ok()?, pid.parse().ok()?);

@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -64,7 +63,7 @@ pub async fn listen(
     endpoint: Endpoint,
     port: Port,
     serve: impl AsyncFn(Admitted) -> Result<(), LinkError> + 'static,
-) -> Infallible {
+) -> ! {
     let connections = RefCell::new(Connections::new(match port {
         Port::Gossip => GOSSIP_STREAMS_MAX,
         Port::Steal => STEAL_STREAMS_MAX,

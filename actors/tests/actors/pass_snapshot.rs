@@ -1,6 +1,7 @@
 //! Tests the contents of a pass directory's snapshot.
 #![cfg(target_os = "linux")]
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -188,7 +189,7 @@ fn snapshot_takes_no_lock_and_creates_no_file() {
         )
     );
     assert!(!gone.exists());
-    assert!(matches!(error(directory.path()), OpenError::Nothing { .. }));
+    assert_matches!(error(directory.path()), OpenError::Nothing { .. });
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 
     let host = open(directory.path());
@@ -201,7 +202,7 @@ fn snapshot_takes_no_lock_and_creates_no_file() {
     let file = directory.path().join(FILE_NAME);
     std::fs::remove_file(&file).unwrap();
     std::fs::write(&file, [7; 10_000]).unwrap();
-    assert!(matches!(error(directory.path()), OpenError::File { .. }));
+    assert_matches!(error(directory.path()), OpenError::File { .. });
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! locks.
 #![cfg(target_os = "linux")]
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -97,7 +98,7 @@ fn client_without_a_free_pass_slot_returns_busy_and_loses_no_pass() {
         client.submit(&Pass::named("echo", vec![]).tag(tag)).unwrap();
     }
     let refused = client.submit(&Pass::named("echo", vec![]));
-    assert!(matches!(refused, Err(SubmitError::Busy(64))), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::Busy(64)));
     let _worker = WorkerThread::spawn(&host, registry(), &WorkerOptions::default()).unwrap();
     let mut tags = Vec::new();
     while tags.len() < 64 {
@@ -245,16 +246,16 @@ fn batch_of_passes_is_accepted_atomically() {
     let client = PassClient::join(&host, named("batch")).unwrap();
     let batch = |passes| vec![Pass::named("echo", vec![]); passes];
     let refused = client.prepare_all(&batch(65)).unwrap_err();
-    assert!(matches!(refused, SubmitError::TooMany { passes: 65, slots: 64 }), "{refused:?}");
+    assert_matches!(refused, SubmitError::TooMany { passes: 65, slots: 64 });
     assert!(!refused.is_retryable());
     let one = client.prepare_all(&batch(1)).unwrap();
     let refused = client.prepare_all(&batch(64));
-    assert!(matches!(refused, Err(SubmitError::Busy(64))), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::Busy(64)));
     drop(one);
     let mut long = batch(3);
     long[2].args = vec![0; 65_537].into();
     let refused = client.prepare_all(&long);
-    assert!(matches!(refused, Err(SubmitError::TooLong { bytes: 65_537, .. })), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::TooLong { bytes: 65_537, .. }));
     assert_eq!(client.room(), 64);
     let prepared = client.prepare_all(&batch(64)).unwrap();
     let mut passes: Vec<_> = prepared.passes().collect();
@@ -352,7 +353,7 @@ fn cancelled_passes_keep_their_slots_until_the_client_polls() {
     for _ in 0..64 {
         assert!(client.cancel(client.submit(&pass).unwrap()));
     }
-    assert!(matches!(client.submit(&pass), Err(SubmitError::Busy(64))));
+    assert_matches!(client.submit(&pass), Err(SubmitError::Busy(64)));
     let mut cancelled = 0;
     client.poll(|end| cancelled += u32::from(end.outcome == PassOutcome::Cancelled));
     assert_eq!((cancelled, client.room()), (64, 64));

@@ -1,6 +1,7 @@
 //! Tests the JSON form of a job, and the inbox table through which applications enqueue jobs in a
 //! SQLite file.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
@@ -134,7 +135,7 @@ async fn invalid_batch_is_stored_as_dead_jobs_without_overwriting_existing_jobs(
     let dead = ask(&t.store, ReadJob { job: id(2) }).await.unwrap().unwrap();
     assert_eq!((dead.spec.handler.as_str(), &*dead.spec.arguments), ("(invalid)", &*job(2, "")));
     let row = ask(&t.store, Lookup { jobs: vec![id(2)] }).await.unwrap().remove(0);
-    assert!(matches!(row.recorded, Some(Recorded::Dead { error, .. }) if error.contains("item 2")));
+    assert_matches!(row.recorded, Some(Recorded::Dead { error, .. }) if error.contains("item 2"));
     assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 3);
 }
 

@@ -379,7 +379,7 @@ async fn work_until_killed(path: &Path, name: &str) {
 }
 
 async fn work(store: &StoreHandle, me: &Owner, salt: u64) {
-    for n in salt.. {
+    for n in salt..u64::MAX {
         insert(store, me, vec![unclaimed(spec(n), me.node.as_str())]).await;
         say(format_args!("queued {}", id(n)));
         for job in claim_due(store, me, 1).await {

@@ -1,6 +1,7 @@
 //! Tests behaviour specific to the SQLite store: which files it opens or rejects, batches that fail
 //! partly or completely, and the data that other programs can read.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -201,7 +202,7 @@ async fn an_insert_fails_if_any_file_of_the_database_was_removed() {
         removal.unwrap();
         let error = ask(&t.store, Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] }).await;
         let removed = format!("{name} was removed or moved");
-        assert!(matches!(&error, Err(StoreError::Gone(it)) if it.contains(&removed)), "{error:?}");
+        assert_matches!(&error, Err(StoreError::Gone(it)) if it.contains(&removed));
     }
 }
 
@@ -215,7 +216,7 @@ async fn writes_fail_after_newer_version_upgrades_database() {
     let insert = Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] };
     for _ in 0..2 {
         let inserted = ask(&t.store, insert.clone()).await;
-        assert!(matches!(&inserted, Err(StoreError::Gone(reason)) if reason.contains("newer")));
+        assert_matches!(&inserted, Err(StoreError::Gone(reason)) if reason.contains("newer"));
     }
     let jobs: i64 = file.query_row("SELECT count(*) FROM jobs", [], |row| row.get(0)).unwrap();
     assert_eq!(jobs, 0);
@@ -232,7 +233,7 @@ fn unusable_path_returns_specific_error() {
     fs::write(&file, b"").unwrap();
     let beneath = file.join("jobs.db");
     let error = refused(&beneath);
-    assert!(matches!(&error, OpenError::Failed { path, .. } if *path == beneath), "{error:?}");
+    assert_matches!(&error, OpenError::Failed { path, .. } if *path == beneath);
 }
 
 #[cfg(unix)]

@@ -119,7 +119,7 @@ impl FlowCache {
         let is_earlier = |it: &CachedFlow| {
             it.enqueued_ms == job.spec.enqueued_ms && it.known.token < Some(job.token)
         };
-        self.remove(job.spec.id).filter(is_earlier).map(|it| it.known).unwrap_or_default()
+        self.remove(job.spec.id).filter(is_earlier).map_or_default(|it| it.known)
     }
 
     /// Caches the snapshot that this attempt has read.

@@ -309,7 +309,7 @@ impl Journal {
     /// Returns a [`StepError`] if the name is invalid.
     pub fn enter(&mut self, now: Instant, name: &str, kind: StepKind) -> Result<(), StepError> {
         self.failed_steps.note_progress();
-        let own = name.strip_suffix(REPLY_SUFFIX).unwrap_or(name);
+        let own = name.trim_suffix(REPLY_SUFFIX);
         if name.is_empty() || own.len() > STEP_NAME_BYTES_MAX || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
         }

@@ -40,7 +40,7 @@ pub(super) fn without_value<T: DeserializeOwned>(json: &str, error: &Error) -> E
 fn describe(path: Option<&serde_path_to_error::Path>, type_name: &str, error: &Error) -> Error {
     let message = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
-    let message = message.strip_suffix(&position).unwrap_or(&message);
+    let message = message.trim_suffix(&position);
     let mismatch = MISMATCHES
         .into_iter()
         .find_map(|(kind, next)| message.strip_prefix(kind)?.starts_with(next).then_some(kind));

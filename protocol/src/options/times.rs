@@ -22,7 +22,7 @@ const BILLION: u128 = 1_000_000_000;
 /// Parses a duration such as `500ms`, `1.5s`, `2 hours, 30 min`, `01:30:00` or `PT90M`, and rounds it
 /// down to milliseconds.
 pub(super) fn parse_duration(text: &str) -> Option<u64> {
-    let text = text.strip_prefix('+').unwrap_or(text);
+    let text = text.trim_prefix('+');
     let parts = match text.strip_prefix(['P', 'p']) {
         Some(rest) => iso_parts(TextCursor(&rest.to_ascii_uppercase()))?,
         None => parts(TextCursor(&text.replace('\u{b5}', "u")))?,
@@ -102,7 +102,7 @@ pub(super) fn write_duration(ms: u64) -> String {
 
 /// Parses an ISO 8601 timestamp with a UTC offset into milliseconds since the Unix epoch.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let mut text = TextCursor(text.strip_prefix("+00").unwrap_or(text));
+    let mut text = TextCursor(text.trim_prefix("+00"));
     let year = text.field("", 19, 99)? * 100 + text.field("", 0, 99)?;
     let (month, day) = (text.field("-", 1, 12)?, text.field("-", 1, 31)?);
     let date = Date::new(year as i16, month as i8, day as i8).ok()?;
@@ -159,8 +159,7 @@ impl<'a> TextCursor<'a> {
     /// Reads an optional `separator`, followed by a two-digit number between `lowest` and
     /// `highest`. Consumes nothing if there is no such number.
     fn field(&mut self, separator: &str, lowest: u64, highest: u64) -> Option<u64> {
-        let (digits, rest) =
-            self.0.strip_prefix(separator).unwrap_or(self.0).split_at_checked(2)?;
+        let (digits, rest) = self.0.trim_prefix(separator).split_at_checked(2)?;
         let n = digits.parse().ok().filter(|n| (lowest..=highest).contains(n));
         let n = n.filter(|_| !digits.starts_with('+'))?;
         self.0 = rest;

@@ -185,7 +185,7 @@ impl<'a> Blockers<'a> {
             };
             let message =
                 format!("The limit of {what} holds back {held} of {scope} {name}{others}.");
-            let named = |of: LimitScope| Some(*name).filter(|_| target.scope == of);
+            let named = |of: LimitScope| (target.scope == of).then_some(*name);
             let item = Attention {
                 queue: named(LimitScope::Queue).and_then(|name| name.parse().ok()),
                 handler: named(LimitScope::Handler).and_then(|name| name.parse().ok()),

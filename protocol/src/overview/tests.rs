@@ -116,7 +116,8 @@ fn sampled_estimates_among_ten_million_jobs_are_within_ten_percent() {
         let has = |seq: u64| {
             (first..first + jobs * step).contains(&seq) && (seq - first).is_multiple_of(step)
         };
-        let sample = cells(&all, &[first..=first + 5_000 * step], max);
+        let range = first..=first + 5_000 * step;
+        let sample = cells(&all, &[range], max);
         let estimate: u64 = sample.iter().filter(|(seq, _)| has(**seq)).map(|(_, size)| size).sum();
         assert!(estimate.abs_diff(jobs) * 10 <= jobs, "{estimate} for {jobs} from {first}");
     }

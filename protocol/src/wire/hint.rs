@@ -70,6 +70,6 @@ pub fn client_name(random: u64) -> NodeId {
 
 /// Returns whether `name` comes from [`client_name`].
 pub fn is_client(name: &NodeId) -> bool {
-    let digits = name.as_str().strip_prefix("(client-").and_then(|it| it.strip_suffix(')'));
+    let digits = name.as_str().strip_circumfix("(client-", ')');
     digits.is_some_and(|it| it.len() == 16 && it.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }

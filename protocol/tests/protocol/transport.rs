@@ -1,6 +1,7 @@
 //! Tests encryption keys, encrypted datagrams and handshakes without a socket. `tests/mesh/hostile`
 //! in the root crate attacks real nodes.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use meshwork_protocol::bounds::{DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
@@ -262,7 +263,7 @@ fn trailing_bytes_are_accepted_only_from_a_newer_wire_version() {
     let mut bytes = new.send(&old, DatagramBody::Updates);
     assert!(bytes.len() > old.send(&new, DatagramBody::Updates).len());
     bytes[2] = VERSION;
-    assert!(matches!(old.receive(&bytes), Err(DatagramError::Decode(_))));
+    assert_matches!(old.receive(&bytes), Err(DatagramError::Decode(_)));
     let mut sealing = Node::ahead("a", keyring(&[1]), 1);
     assert_eq!(sealing.seal(&old, &[0; DATAGRAM_BODY_BYTES_MAX]).len(), DATAGRAM_BYTES_MAX);
 }
@@ -426,6 +427,6 @@ fn corrupt_frame_of_any_kind_fails_authentication() {
     frames.extend(meshwork_test_support::specimens::steal_frames().iter().map(|it| near.seal(it)));
     for payload in frames.into_iter().map(|frame| frame.unwrap().split_off(4)) {
         assert!(damaged(&payload).all(|it| far.open::<()>(&it) == Err(StreamError::Unauthentic)));
-        assert!(matches!(far.open::<()>(&payload), Err(StreamError::Decode(_))), "whole, it opens");
+        assert_matches!(far.open::<()>(&payload), Err(StreamError::Decode(_)), "whole, it opens");
     }
 }

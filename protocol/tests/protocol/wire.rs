@@ -1,5 +1,6 @@
 //! Property tests of the wire format: messages round-trip, and decoding arbitrary input is safe.
 
+use std::assert_matches;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;
 
@@ -520,7 +521,7 @@ fn invalid_datagram_header_returns_specific_error() {
     assert_eq!(with(2, 7), Err(DatagramError::Version(VersionGap { ours: VERSION, theirs: 7 })));
     assert_eq!(with(3, 5), Err(DatagramError::Key(5)));
     assert_eq!(with(4, 1), Err(DatagramError::OtherMesh));
-    assert!(matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_))));
+    assert_matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_)));
 }
 
 /// Decoding must fail at the length prefix, before it reads or allocates that many items.

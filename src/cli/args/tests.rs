@@ -196,7 +196,7 @@ fn command_definitions_pass_the_consistency_checks_of_clap() {
 fn examples_fit_a_terminal_of_80_columns() {
     let cli = Cli::command();
     for command in cli.get_subcommands().chain([&cli]) {
-        let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples = command.get_after_help().map_or_default(ToString::to_string);
         for line in examples.lines() {
             assert!(line.chars().count() <= 80, "{line}");
         }

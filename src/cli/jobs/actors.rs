@@ -119,7 +119,7 @@ fn table(actors: &[ActorSummary], now_ms: u64) -> String {
             actor.tenant.to_string(),
             actor.address().replace(char::is_control, " "),
             actor.version.to_string(),
-            actor.format.map(|format| format.to_string()).unwrap_or_default(),
+            actor.format.map_or_default(|format| format.to_string()),
             actor.bytes.to_string(),
             next_timer(&actor.live_timers, now_ms).unwrap_or_default(),
             format!(

@@ -183,7 +183,7 @@ fn table(lines: &[QueueLine], now_ms: u64) -> String {
             let mark = if jobs.estimated.contains(&status) { "~" } else { "" };
             format!("{mark}{}", jobs.of(status).unwrap_or(0))
         }));
-        cells.push(row.oldest_due_age_ms.map(|ms| show::age(ms, 0)).unwrap_or_default());
+        cells.push(row.oldest_due_age_ms.map_or_default(|ms| show::age(ms, 0)));
         let rates = [jobs.enqueued_per_s, jobs.succeeded_per_s, jobs.failed_per_s];
         cells.extend(rates.map(|rate| format!("{rate:.*}", if rate < 10.0 { 2 } else { 0 })));
         cells.extend(row.paused_ms.map(|since| format!("{} ago", show::age(now_ms, since))));

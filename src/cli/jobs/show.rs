@@ -115,7 +115,7 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
             attempts(job),
             format!("{} ago", age(now_ms, job.accepted_ms)),
             detail_text(listed, now_ms),
-            job.error.as_deref().map(error_line).unwrap_or_default(),
+            job.error.as_deref().map_or_default(error_line),
         ]);
     }
     if !has_room_for(&table) {
@@ -137,8 +137,7 @@ fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> Stri
     let (accepted, detail_text) = (age(now_ms, job.accepted_ms), detail_text(listed, now_ms));
     let more =
         format!("tenant {tenant}, attempts {attempts}, accepted {accepted} ago, {detail_text}");
-    let error =
-        job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
+    let error = job.error.as_deref().map_or_default(|it| format!("    {}\n", error_line(it)));
     let status = status_name(listed.status, listed.halted);
     format!("{id}  {status:<9}  {handler}\n    {}\n{error}", more.trim_end_matches(", "))
 }

@@ -158,7 +158,7 @@ impl SimReport {
         table.set_header(["", "periods", "seconds", "range (periods)"]);
         let mut times = |what: &str, figure: &Figure| {
             let seconds = figure.median().map(|periods| periods * self.period.as_secs_f64());
-            let seconds = seconds.map(|seconds| format!("{seconds:.1}")).unwrap_or_default();
+            let seconds = seconds.map_or_default(|seconds| format!("{seconds:.1}"));
             table.add_row([what, &figure.text(1), &seconds, &figure.spread(1)]);
         };
         times("full membership reached", &self.full_membership);
@@ -185,7 +185,7 @@ impl SimReport {
         }
         align(&mut table, &[1, 2]);
         push(&mut text, &table);
-        let memory = self.peak_mb.map(|mb| format!(", {mb} MB peak memory")).unwrap_or_default();
+        let memory = self.peak_mb.map_or_default(|mb| format!(", {mb} MB peak memory"));
         text.push_str(&format!("\nsimulation took {} s per run{memory}\n", self.wall_s.text(1)));
         text
     }

@@ -67,7 +67,7 @@ pub(super) async fn examine(
     let mut others: Vec<String> = of_leases.chain(config.seeds.clone()).collect();
     let own = checked.advertise.unwrap_or(checked.bind);
     remove_own_seeds(&mut others, own).await;
-    let reported = known.as_ref().map(|it| links(config, &it.nodes)).unwrap_or_default();
+    let reported = known.as_ref().map_or_default(|it| links(config, &it.nodes));
     let has_key = checked.keyring.sends_with().is_some();
     // If the store does not exist yet, use a placeholder id. No peer can share that store, so each
     // handshake reports a mismatch.

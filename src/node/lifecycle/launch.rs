@@ -333,10 +333,8 @@ pub(crate) async fn start_actors(
     let seeds = config.seeds.len();
     let has_key = checked.keyring.sends_with().is_some();
     #[cfg(target_os = "linux")]
-    let (client, registry) = passes
-        .as_ref()
-        .map(|passes| (passes.client.clone(), passes.registry.clone()))
-        .unwrap_or_default();
+    let (client, registry) =
+        passes.as_ref().map_or_default(|passes| (passes.client.clone(), passes.registry.clone()));
     let parts = NodeParts {
         #[cfg(target_os = "linux")]
         passes,

@@ -1,7 +1,5 @@
 //! The successful responses of the API, which can be built only from redacted values.
 
-use std::convert::Infallible;
-
 use actix_web::HttpResponse;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::Bytes;
@@ -29,7 +27,7 @@ impl ApiResponse {
             .content_type("text/event-stream")
             .insert_header(header::ContentEncoding::Identity)
             .insert_header(("x-accel-buffering", "no"))
-            .streaming(events.map(|event| Ok::<_, Infallible>(event.0)));
+            .streaming(events.map(|event| Ok::<_, !>(event.0)));
         Self(response)
     }
 
@@ -50,7 +48,7 @@ impl ServerEvent {
         // Remove any line breaks in stored JSON, because they would end the event's `data` line.
         let data =
             serde_json::to_string(data).expect("all keys are strings").replace(['\n', '\r'], " ");
-        let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+        let id = id.map_or_default(|id| format!("id: {id}\n"));
         Self(format!("event: {name}\ndata: {data}\n{id}\n").into())
     }
 

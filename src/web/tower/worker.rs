@@ -2,7 +2,6 @@
 //!
 //! actix-web uses an older version of the `http` crate than tower does, so heads are copied.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -60,7 +59,7 @@ impl RouteWorker {
         self,
         request: Request,
         peer: Option<SocketAddr>,
-    ) -> BoxFuture<'static, Result<Response<DashboardBody>, Infallible>> {
+    ) -> BoxFuture<'static, Result<Response<DashboardBody>, !>> {
         Box::pin(async move {
             let (reply, response) = oneshot::channel();
             let (caller, _waiting) = watch::channel(CallerWaits);

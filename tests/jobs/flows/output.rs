@@ -1,5 +1,7 @@
 //! Tests what retries, rewinds and new runs do to the output of a flow.
 
+use std::assert_matches;
+
 use futures_util::StreamExt;
 use meshwork::flows::Step;
 use meshwork::live::OutputUpdate;
@@ -48,12 +50,12 @@ async fn retry_replaces_only_the_output_of_the_failed_step() {
     }
     // A step's tries all belong to one attempt of the job.
     let second = client.output::<usize, _>(&ticket, 4).next().await;
-    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if (it.value, it.attempt) == (2, 1)));
+    assert_matches!(second, Some(Ok(OutputUpdate::Item(it))) if (it.value, it.attempt) == (2, 1));
     let mistyped: Vec<_> = client.output::<bool, _>(&ticket, 5).collect().await;
-    assert!(matches!(
+    assert_matches!(
         mistyped[..],
         [Err(OutcomeError::ItemNotDecoded(5, _)), Ok(OutputUpdate::Finished(_))]
-    ));
+    );
 }
 
 #[test_macros::actix]
@@ -118,5 +120,5 @@ async fn output_size_limit_applies_until_the_flow_continues_in_a_new_run() {
     .await;
     assert_eq!(result(&test, &ticket).await, "done");
     let first = test.mesh().output::<String, _>(&ticket, 0).next().await;
-    assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
+    assert_matches!(first, Some(Ok(OutputUpdate::Missed(1))));
 }

@@ -1,5 +1,7 @@
 //! Tests rewinding flows to a step.
 
+use std::assert_matches;
+
 use meshwork::JobId;
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
@@ -51,7 +53,7 @@ async fn step_that_has_panicked_is_retried_not_rewound_and_earlier_failures_stan
     .await;
     assert_eq!(test.drain().await.halted.len(), 1);
     let rewound = test.mesh().rewind(&ticket, "fallback").await;
-    assert!(matches!(rewound, Err(RewindError::NoSuchStep { .. })), "{rewound:?}");
+    assert_matches!(rewound, Err(RewindError::NoSuchStep { .. }));
     assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
     assert_eq!(result(&test, &ticket).await, "paid");
     assert_eq!(log.take(), ["card", "wallet", "wallet"]);
@@ -103,7 +105,7 @@ async fn a_paused_flow_can_be_rewound_past_a_child_with_compensations() {
     let mesh = test.mesh();
     let ticket = mesh.enqueue(Enqueue::new(&Flow).queue("trips")).await.unwrap();
     test.drain().await;
-    assert!(matches!(mesh.rewind(&ticket, "room").await, Err(RewindError::Refused { .. })));
+    assert_matches!(mesh.rewind(&ticket, "room").await, Err(RewindError::Refused { .. }));
     let room: JobId = log.take()[0].parse().unwrap();
     mesh.pause_queue("trips").await.unwrap();
     mesh.cancel_all(vec![room]).await.unwrap();

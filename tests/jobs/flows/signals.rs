@@ -1,5 +1,6 @@
 //! Tests sending signals to flows, and waiting for them.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -32,7 +33,7 @@ async fn signal_that_arrives_after_a_wait_has_timed_out_goes_to_the_next_wait() 
     }
     assert_eq!(test.drain().await.snoozed.len(), 1);
     let by_key = SendSignal::to_unique::<Flow>("k", &Paid(2));
-    assert!(matches!(test.mesh().signal(by_key.clone()).await, Err(SignalError::NoSuchJob(_))));
+    assert_matches!(test.mesh().signal(by_key.clone()).await, Err(SignalError::NoSuchJob(_)));
     assert_eq!(test.client().await.signal(by_key.tenant("acme")).await, Ok(ticket.id()));
     assert_eq!(result(&test, &ticket).await, "[None, Some(Paid(1)), Some(Paid(2))]");
     let finished = test.mesh().signal(SendSignal::new(&ticket, &Paid(3))).await;
@@ -79,10 +80,7 @@ async fn starting_a_flow_by_signal_fails_if_the_handler_is_unknown() {
         .unwrap();
     let signal = SendSignal::to_unique::<Flow>("k", &Paid(1));
     let sent = mesh.signal_or_start(signal, Enqueue::new(&Flow).unique("k")).await;
-    assert!(
-        matches!(sent, Err(SignalError::Rejected(EnqueueError::UnknownHandler(_)))),
-        "{sent:?}"
-    );
+    assert_matches!(sent, Err(SignalError::Rejected(EnqueueError::UnknownHandler(_))));
 }
 
 #[test_macros::actix]
@@ -104,9 +102,7 @@ async fn job_progress_and_outcome_can_be_followed_from_another_node() {
         .await;
     let mut updates = other.follow(&ticket).map(Result::unwrap);
     assert_eq!(updates.next().await, Some(JobUpdate::State(JobState::Scheduled)));
-    assert!(
-        matches!(updates.next().await, Some(JobUpdate::Progress(it)) if it.to_string() == "1/2 waiting")
-    );
+    assert_matches!(updates.next().await, Some(JobUpdate::Progress(it)) if it.to_string() == "1/2 waiting");
     other.signal(SendSignal::new(&ticket, &Paid(4))).await.unwrap();
     let last = updates.collect::<Vec<_>>().await.pop();
     assert_eq!(last, Some(JobUpdate::Finished(Outcome::Succeeded("Some(Paid(4))".into()))));

@@ -1,5 +1,6 @@
 //! Tests steps and durable sleeps in a `TestMesh`, in a test context and on real nodes.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -296,7 +297,7 @@ async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
     .await;
     log.fail("ship", JobError::permanent("no address"));
     let ticket = a.enqueue(Enqueue::new(&Order(Duration::from_millis(20)))).await.unwrap();
-    assert!(matches!(a.outcome(&ticket).await, Ok(Outcome::Failed { attempts: 1, .. })));
+    assert_matches!(a.outcome(&ticket).await, Ok(Outcome::Failed { attempts: 1, .. }));
     a.shutdown(Duration::from_secs(5)).await;
 
     let b = start("b").await;

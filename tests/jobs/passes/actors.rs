@@ -1,5 +1,6 @@
 //! Tests the messages that the pass actors handle, and their replies.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -52,7 +53,7 @@ async fn batch_replies_are_ordered_and_invalid_batch_is_rejected_whole() {
     assert_eq!(end.outcome, PassOutcome::Returned(vec![0; 8].into()));
 
     let refused = submitter.send(SubmitBatch(numbered(65))).await.unwrap();
-    assert!(matches!(refused, Err(SubmitError::TooMany { passes: 65, slots: 64 })), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::TooMany { passes: 65, slots: 64 }));
     assert_eq!(passes.client().room(), 64);
 
     let ends = submitter.send(SubmitBatch(numbered(64))).await.unwrap().unwrap();
@@ -64,7 +65,7 @@ async fn batch_replies_are_ordered_and_invalid_batch_is_rejected_whole() {
     let long = Pass::named("echo", vec![0; (64 << 10) + 1]);
     let batch = [numbered(3), vec![long]].concat();
     let refused = submitter.send(SubmitBatch(batch)).await.unwrap();
-    assert!(matches!(refused, Err(SubmitError::TooLong { bytes: 65_537, .. })), "{refused:?}");
+    assert_matches!(refused, Err(SubmitError::TooLong { bytes: 65_537, .. }));
     assert_eq!(passes.client().room(), 64);
     passes.shutdown(Duration::from_secs(5)).await;
 }
@@ -114,7 +115,7 @@ async fn closures_and_workers_can_be_added_after_start() {
     let end = end.unwrap().unwrap();
     assert_eq!(end.outcome, PassOutcome::Returned(b"here".as_slice().into()));
     let taken = worker.send(register(b"other")).await.unwrap();
-    assert!(matches!(taken, Err(RegisterError::Taken { .. })), "{taken:?}");
+    assert_matches!(taken, Err(RegisterError::Taken { .. }));
 
     let added = worker.send(AddWorkers(2)).await.unwrap().unwrap();
     assert_eq!(added, [WorkerIndex(1), WorkerIndex(2)]);

@@ -1,5 +1,6 @@
 //! Tests jobs that run in worker processes, and that a worker's failure does not affect the node.
 
+use std::assert_matches;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -223,7 +224,7 @@ async fn startup_fails_if_worker_process_handlers_lack_a_pass_configuration() {
     let builder =
         Mesh::builder("a").store(Store::memory()).job_in_workers::<Square>(JobOptions::new());
     let error = builder.start().await.unwrap_err();
-    assert!(matches!(error, StartError::NoPasses(_)));
+    assert_matches!(error, StartError::NoPasses(_));
     assert_eq!(
         error.to_string(),
         "handler `square` runs in worker processes: also call .passes(..) on the builder"
@@ -274,6 +275,6 @@ async fn worker_receives_trace_context_and_reports_progress() {
             joined(&mesh, 2).await;
         }
     }
-    assert!(matches!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { attempts: 2, .. }));
+    assert_matches!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { attempts: 2, .. });
     drained(mesh, directory.path()).await;
 }

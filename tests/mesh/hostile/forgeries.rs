@@ -1,5 +1,6 @@
 //! Tests that forged, modified or replayed messages have no effect on an encrypted mesh.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::StartError;
@@ -41,7 +42,7 @@ async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join(
         // refused handshake is not authenticated. It has to check /proc, so this part needs Linux.
         if cfg!(target_os = "linux") {
             let twin = cluster.joiner("n1", keys).start().await;
-            assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+            assert_matches!(twin, Err(StartError::IdInUse { .. }));
         }
     }
     cluster.end_unharmed().await;

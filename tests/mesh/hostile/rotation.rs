@@ -1,5 +1,6 @@
 //! Tests adding the first encryption key to a running mesh, and rotating it. See Serf issue 579.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::encryption::{Encryption, Keyring};
@@ -88,10 +89,10 @@ async fn non_loopback_address_requires_mandatory_encryption() {
         // The configuration is rejected before any socket is bound.
         let started =
             cluster.builder("a", &[1]).encryption(phase).bind("192.0.2.1:7946").start().await;
-        assert!(matches!(
+        assert_matches!(
             started,
             Err(meshwork::StartError::Config(ConfigError::NotLoopback { .. }))
-        ));
+        );
     }
     // On a loopback address, any keyring is allowed.
     let node = cluster.builder("a", &[1]).start().await.unwrap();

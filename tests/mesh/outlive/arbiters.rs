@@ -1,5 +1,6 @@
 //! Tests a node whose arbiters stop or are blocked.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,10 +132,8 @@ async fn handler_blocking_past_stall_limit_stops_node() {
     let two = join(of("two", folder.path()), &one).await;
     let tickets = enqueue_in_order(&one, &[Act::Block, Act::Wait, Act::Wait]).await;
     let reason = within(one.stopped()).await;
-    assert!(
-        matches!(&reason, StopReason::ArbiterBlocked { arbiter } if arbiter.starts_with("tenant-")),
-        "{reason}"
-    );
+    assert_matches!(&reason, StopReason::ArbiterBlocked { arbiter } if arbiter.starts_with("tenant-"),
+        "{reason}");
     assert_eq!(values(&two, &tickets).await, vec!["two"; 3]);
     shut_down(&two).await;
 }

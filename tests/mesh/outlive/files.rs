@@ -1,5 +1,6 @@
 //! Tests removing a database while nodes are using it.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -194,7 +195,7 @@ async fn node_on_recreated_database_cannot_join_old_mesh() {
             shut_down(&two).await;
         }
     }
-    assert!(matches!(within(one.stopped()).await, StopReason::StoreGone { .. }));
+    assert_matches!(within(one.stopped()).await, StopReason::StoreGone { .. });
 }
 
 #[test_macros::actix]

@@ -1,5 +1,6 @@
 //! Tests how nodes that were given only a store start, find each other and exit.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::membership::{Generation, NodeState};
@@ -54,7 +55,7 @@ async fn node_id_can_be_taken_over_only_if_its_lease_is_no_longer_renewed() {
             twin = within(replica(&t).id("web").bind(own.to_string()).start()) => twin,
             () = renew => panic!("the holder was evicted"),
         };
-        assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
+        assert_matches!(twin, Err(StartError::IdInUse { .. }));
     }
     let successor = within(replica(&t).id("web").start()).await.unwrap();
     assert!(successor.generation() >= Generation(3));

@@ -1,5 +1,6 @@
 //! Tests recovery from a store outage that lasts several lease terms.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -119,7 +120,7 @@ async fn stalled_store_rejects_enqueues_once_too_many_are_waiting() {
     let mut callers: FuturesUnordered<_> = callers.collect();
     for _ in WAITING..CALLERS {
         let refused = within(callers.next()).await.unwrap().unwrap_err();
-        assert!(matches!(refused, EnqueueError::Busy { waiting: WAITING, .. }), "{refused}");
+        assert_matches!(refused, EnqueueError::Busy { waiting: WAITING, .. }, "{refused}");
         assert!(refused.retry_after() > Some(Duration::ZERO), "{refused}");
     }
     other.execute_batch("COMMIT").unwrap();

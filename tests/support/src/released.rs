@@ -308,7 +308,7 @@ impl Store<'_> {
         assert_eq!(ran.len(), jobs.len(), "the handlers received {ran:?}");
         let position = |job: &Value| ran.iter().position(|it| *it == job["arguments"]);
         for job in jobs {
-            let prerequisites = job["after"].as_array().map(Vec::as_slice).unwrap_or_default();
+            let prerequisites = job["after"].as_array().map_or_default(Vec::as_slice);
             for other in jobs {
                 let precedes = prerequisites.iter().any(|it| it["id"] == other["id"])
                     || !job["serial"].is_null()

@@ -1,5 +1,6 @@
 //! Runs schedules on real nodes, over a store whose clock the test sets.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime};
 
 use meshwork::admin::{JobQuery, JobState};
@@ -129,11 +130,11 @@ pub async fn change_at_run_time(t: Subject) {
     for refused in
         [b.add_schedule("code", hourly(every), job()).await, b.remove_schedule("code").await]
     {
-        assert!(matches!(refused, Err(ScheduleChangeError::Declared { .. })), "{refused:?}");
+        assert_matches!(refused, Err(ScheduleChangeError::Declared { .. }));
     }
     assert_eq!(b.pause_schedule("x").await, Err(ScheduleChangeError::Unknown("x".into())));
     let expiring = b.add_schedule("x", hourly(every), job().expires_at(SystemTime::now())).await;
-    assert!(matches!(expiring, Err(ScheduleChangeError::BadJob(_))), "{expiring:?}");
+    assert_matches!(expiring, Err(ScheduleChangeError::BadJob(_)));
 
     assert_eq!(b.pause_schedule("code").await, Ok(true));
     stop([a]).await;
@@ -254,7 +255,7 @@ pub async fn faulty_schedules_are_reported(t: Subject) {
     let job = || Enqueue::new(&Report(String::new()));
     let flawed = || Schedule::cron("*/90 * * * *").unwrap().catch_up(CatchUp::Latest).unwrap();
     let refused = a.add_schedule("step", flawed(), job()).await;
-    assert!(matches!(refused, Err(ScheduleChangeError::BadExpression { .. })), "{refused:?}");
+    assert_matches!(refused, Err(ScheduleChangeError::BadExpression { .. }));
     for (name, from, to) in [
         ("step", "0 * * * *", "*/90 * * * *"),
         ("cron", "0 * * * *", "soon"),

@@ -1,5 +1,7 @@
 //! Tests every route with every role, and the checks that reject forged requests.
 
+use std::assert_matches;
+
 use actix_web::{HttpMessage, HttpRequest, error};
 use meshwork::web::{Access, Role, User, WebError};
 use meshwork_test_support::web::TOKEN;
@@ -93,5 +95,5 @@ async fn access_control_rejects_anonymous_clients_and_weak_read_tokens() {
     shop.anonymous.with("Cookie: account=bob").ok("GET /overview").await;
 
     let with = |read_token| Access::token(TOKEN).unwrap().read_token(read_token).unwrap_err();
-    assert!(matches!((with(TOKEN), with("short")), (WebError::SameToken, WebError::Token)));
+    assert_matches!((with(TOKEN), with("short")), (WebError::SameToken, WebError::Token));
 }

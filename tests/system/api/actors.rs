@@ -1,5 +1,6 @@
 //! An operator finds and repairs actors and singletons over HTTP, with the command line and in Rust.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::actors::{ActorError, ActorQuery, ActorVersion};
@@ -127,7 +128,7 @@ async fn unreadable_actor_state_is_reported_without_its_data_and_can_be_repaired
         assert_eq!(api.ok("GET /jobs?error=s3cret").await["jobs"], json!([]));
         bank.cli(0, "meshwork actors", "cannot be read");
         let reply = bank.client.call(Wallet::message("k", &Add(9.0))).await;
-        assert!(matches!(reply, Err(meshwork::CallError::Stalled(_))), "{reply:?}");
+        assert_matches!(reply, Err(meshwork::CallError::Stalled(_)));
 
         put(version, json!({ "pin": 1, "total": 4 })).await;
         assert_eq!(bank.client.outcome(&ticket).await, Ok(Outcome::Succeeded(5.0)));
@@ -230,7 +231,7 @@ async fn turn_runs_again_if_the_actor_state_is_replaced_while_it_runs() {
     assert_eq!(wallet, Wallet { pin: 1, total: 11.0 });
     let refused =
         mesh.replace_actor(tenant, "slow", version, &Wallet { pin: 1, total: f64::NAN }).await;
-    assert!(matches!(refused, Err(ActorError::NotJson(_))), "{refused:?}");
+    assert_matches!(refused, Err(ActorError::NotJson(_)));
     mesh.delete_actor::<Wallet>(tenant, "slow", version).await.unwrap();
     // A client's futures are `Send`.
     let client = client.clone();

@@ -1,5 +1,6 @@
 //! Starts flows with a signal through every front end.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork::prelude::*;
@@ -41,7 +42,7 @@ async fn check(dir: &ShellDir, db: &str) {
         (signal("a"), relay(1).max_attempts(0)),
     ] {
         let result = mesh.signal_or_start(signal, job).await;
-        assert!(matches!(result, Err(SignalError::Invalid(_))), "{result:?}");
+        assert_matches!(result, Err(SignalError::Invalid(_)));
     }
     assert_eq!(api.find("handler=relay").await, [""; 0]);
 

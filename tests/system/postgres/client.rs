@@ -1,5 +1,7 @@
 //! Tests `Client` on PostgreSQL, and batches that a handler enqueues in its transaction.
 
+use std::assert_matches;
+
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use meshwork::jobs::JobUpdate;
@@ -42,14 +44,14 @@ async fn client_that_follows_many_idle_jobs_notices_when_sql_finishes_one() {
     let mut followers: Vec<_> =
         ids.lines().map(|id| client.follow(&Ticket::<Count>::of(id.parse().unwrap()))).collect();
     for first in join_all(followers.iter_mut().map(StreamExt::next)).await {
-        assert!(matches!(first, Some(Ok(JobUpdate::State(_)))), "{first:?}");
+        assert_matches!(first, Some(Ok(JobUpdate::State(_))));
     }
     let last = followers.last_mut().unwrap();
     assert!(tokio::time::timeout(ACTIVE_FOR * 2, last.next()).await.is_err());
 
     SERVER.ask(&name, "SELECT meshwork.tidy(epoch, '{}', true) FROM meshwork.store");
     let update = tokio::time::timeout(LIMIT, last.next()).await.unwrap();
-    assert!(matches!(update, Some(Ok(JobUpdate::Finished(_)))), "{update:?}");
+    assert_matches!(update, Some(Ok(JobUpdate::Finished(_))));
 }
 
 /// Enqueues a batch, and then succeeds or fails.

@@ -1,5 +1,6 @@
 //! Tests databases that were copied or emptied the way operators do it.
 
+use std::assert_matches;
 use std::process::Command;
 
 use meshwork_actors::store::postgres::{ConnectError, MIGRATIONS, PostgresOptions, migrate};
@@ -128,7 +129,7 @@ async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
         for (copy, cause) in copies {
             let upgrade = cause == "is empty";
             let error = connect(options(&copy, upgrade)).await.map(drop).unwrap_err();
-            assert!(matches!(error, ConnectError::Incomplete { .. }), "{error}");
+            assert_matches!(error, ConnectError::Incomplete { .. }, "{error}");
             assert!(error.to_string().contains(cause), "{error}");
             let before: u32 =
                 SERVER.ask(&copy, "SELECT count(*) FROM meshwork.jobs").parse().unwrap();

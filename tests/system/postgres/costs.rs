@@ -1,5 +1,6 @@
 //! Measures the server-side cost of requests: rows read, WAL, round trips and notifications.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
@@ -163,7 +164,7 @@ async fn rows_read_per_signal_wait_or_child_do_not_grow_with_the_size_of_the_flo
             begin(store, &a, 9).await;
             finish(store, vec![succeeded(n, 1)]).await;
             ask(store, signal(1, "s", n)).await.unwrap();
-            assert!(matches!(both().await, [Saved::Answered(_), Saved::Answered(_)]));
+            assert_matches!(both().await, [Saved::Answered(_), Saved::Answered(_)]);
         }
         let read = "
             SELECT (sum(seq_tup_read) + sum((

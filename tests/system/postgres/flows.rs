@@ -1,5 +1,6 @@
 //! Tests flows with concurrent transactions, and across the migration from schema version 3.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -256,7 +257,7 @@ async fn signals_that_race_with_the_success_of_their_flow_arrive_once_and_in_ord
     let send = async |sender: u64| {
         for n in (0..count).map(|nth| nth * SENDERS + sender) {
             let posted = ask(&stores[1 + sender as usize % 2], signal_or_start(n, spec(n))).await;
-            assert!(matches!(posted, Ok(Posted::Stored(_))), "{posted:?}");
+            assert_matches!(posted, Ok(Posted::Stored(_)));
             actix_rt::time::sleep(Duration::from_millis(n % 13)).await;
         }
     };

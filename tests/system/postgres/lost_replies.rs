@@ -1,6 +1,7 @@
 //! Breaks the connection during each kind of write. The caller must get the same answer as without
 //! the break, and nothing may be done twice.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
@@ -163,7 +164,7 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
     let started = store.call(Start { owner: a, claims: vec![claim(1, 1)] });
     let next = store.call(due.clone());
     for failed in [inserted.await.map(drop), started.await.map(drop), next.await.map(drop)] {
-        assert!(matches!(failed, Err(StoreError::Failed(_))), "{failed:?}");
+        assert_matches!(failed, Err(StoreError::Failed(_)));
     }
     proxy.recover();
     for _ in 0..100 {

@@ -1,5 +1,7 @@
 //! Tests which copies of a database start paused, and that SQL refuses an id of another job.
 
+use std::assert_matches;
+
 use meshwork::JobId;
 use meshwork::prelude::*;
 use meshwork_test_support::cli::shell_dir::ShellDir;
@@ -64,7 +66,7 @@ async fn chosen_id_belongs_to_one_job() {
     actix::spawn(connection);
     mesh.enqueue_in(&app, Enqueue::new(&Pay(1)).id(id)).await.unwrap();
     let other = mesh.enqueue_in(&app, Enqueue::new(&Pay(2)).id(id)).await;
-    assert!(matches!(other, Err(EnqueueError::IdTaken(_))), "{other:?}");
+    assert_matches!(other, Err(EnqueueError::IdTaken(_)));
 
     let enqueue = |rest: &str| {
         let sql = format!(

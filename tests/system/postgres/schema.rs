@@ -1,5 +1,6 @@
 //! Tests the creation and the upgrade of the schema, and the databases that it can live in.
 
+use std::assert_matches;
 use std::process::Command;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ async fn opening_rejects_a_newer_schema_and_creates_none_if_upgrades_are_off() {
     let mut looking = PostgresOptions::new(&url).unwrap();
     looking.upgrade = false;
     let error = connect(looking.clone()).await.err().unwrap();
-    assert!(matches!(error, ConnectError::Older { found: 0, .. }), "{error}");
+    assert_matches!(error, ConnectError::Older { found: 0, .. }, "{error}");
     assert_eq!(SERVER.ask(&database, "SELECT to_regclass('meshwork.store') IS NULL"), "t");
     open(&url).await;
     assert!(connect(looking).await.is_ok());
@@ -47,7 +48,7 @@ async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99, oldest = 99");
     let renewed = ask(&t.store, Renew { owner: a }).await;
-    assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
+    assert_matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer"));
 }
 
 /// Enqueues a job by SQL and one through the store, and runs both.

@@ -1,6 +1,7 @@
 //! Tests conditions specific to the PostgreSQL store: server outages, users' transactions and
 //! encryption.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
@@ -80,11 +81,9 @@ async fn store_refuses_to_write_to_a_database_that_was_recreated_under_the_same_
     SERVER.create(&database, None);
     open(&SERVER.url(&database)).await;
     let renewed = ask(&store, Renew { owner: a.clone() }).await;
-    assert!(
-        matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("a different store"))
-    );
+    assert_matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("a different store"));
     let inserted = ask(&store, Insert { owner: a, jobs: vec![unclaimed(spec(1), "a")] }).await;
-    assert!(matches!(inserted, Err(StoreError::Gone(_))));
+    assert_matches!(inserted, Err(StoreError::Gone(_)));
     assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.jobs"), "0");
 }
 
@@ -122,9 +121,7 @@ async fn unstorable_value_fails_only_its_own_request() {
         (&answers[0], &answers[2]),
         (&Ok(vec![Inserted::Unclaimed]), &Ok(vec![Inserted::Unclaimed]))
     );
-    assert!(
-        matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("Unicode escape"))
-    );
+    assert_matches!(&answers[1], Err(StoreError::Unusable(reason)) if reason.contains("Unicode escape"));
 }
 
 #[test_macros::actix]
@@ -138,7 +135,7 @@ async fn constraint_violation_fails_only_its_own_request() {
     };
     let answers = join_all([of(1, "k"), of(2, "no"), of(3, "k")]).await;
     assert_eq!((&answers[0], &answers[2]), (&Ok(vec![Inserted::Unclaimed]), &answers[0]));
-    assert!(matches!(&answers[1], Err(StoreError::Failed(reason)) if reason.contains("check")));
+    assert_matches!(&answers[1], Err(StoreError::Failed(reason)) if reason.contains("check"));
 }
 
 #[test_macros::actix]
@@ -384,10 +381,7 @@ async fn requests_fail_with_a_store_gone_error_after_the_schema_is_dropped() {
     let insert = Insert { owner: a.clone(), jobs: vec![unclaimed(spec(1), "a")] };
     let renewed = ask(&t.store, Renew { owner: a }).await;
     for gone in [renewed.map(drop), ask(&t.store, insert).await.map(drop)] {
-        assert!(
-            matches!(&gone, Err(StoreError::Gone(why)) if why.contains("no longer contains the meshwork schema")),
-            "{gone:?}"
-        );
+        assert_matches!(&gone, Err(StoreError::Gone(why)) if why.contains("no longer contains the meshwork schema"));
     }
 }
 

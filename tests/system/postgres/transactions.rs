@@ -1,6 +1,7 @@
 //! Tests that a job and its effects commit together in one PostgreSQL transaction, exactly once or
 //! not at all.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
@@ -87,7 +88,7 @@ async fn handler_writes_commit_once_despite_failed_attempts() {
         assert_eq!(SERVER.ask(&database, &of), format!("succeeded|{}", failures + 1));
     }
     let never = mesh.enqueue(one("never", 9).max_attempts(2)).await.unwrap();
-    assert!(matches!(mesh.outcome(&never).await, Ok(Outcome::Failed { .. })));
+    assert_matches!(mesh.outcome(&never).await, Ok(Outcome::Failed { .. }));
     assert_eq!(count(&database, "never"), "");
     mesh.shutdown(Duration::from_secs(5)).await;
 }
@@ -437,12 +438,12 @@ async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
         "handler `add` takes a PgTransaction, which needs PostgreSQL: call \
          .store(Store::postgres(..)?) on the builder"
     );
-    assert!(matches!(StartError::NoTransactions("add".into()).to_string(), text if text == error));
+    assert_matches!(StartError::NoTransactions("add".into()).to_string(), text if text == error);
 }
 
 #[test_macros::actix]
 async fn startup_rejects_a_blocking_handler_that_takes_a_transaction() {
     let blocks = |_: Add, _: PgTransaction| -> Result<u32, JobError> { Ok(0) };
     let started = Mesh::builder("a").store(Store::memory()).job_blocking(blocks).start().await;
-    assert!(matches!(started, Err(StartError::BlockingTransaction(name)) if name == "add"));
+    assert_matches!(started, Err(StartError::BlockingTransaction(name)) if name == "add");
 }

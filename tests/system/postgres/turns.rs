@@ -1,6 +1,7 @@
 //! Tests the turns of actors with concurrent transactions, lost replies and the timers of schema
 //! version 3.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
@@ -58,7 +59,7 @@ async fn enqueue(user: &Client, job: JobSpec) {
 
 async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
     let next = open(store, owner, claiming(key)).await.next;
-    assert!(matches!(&next, NextWork::Message(job) if job.claim() == claim(n, 1)), "{next:?}");
+    assert_matches!(&next, NextWork::Message(job) if job.claim() == claim(n, 1));
 }
 
 #[test_macros::actix]
@@ -314,7 +315,7 @@ async fn migration_finds_timers_set_before_and_during_the_upgrade() {
     let [a] = register(store, ["a"]).await;
     let opened = open(store, &a, reading("k")).await;
     assert_eq!(opened.timers, [4, 2, 1].map(id));
-    assert!(matches!(opened.next, NextWork::Timer { spec, .. } if spec.id == id(1)));
+    assert_matches!(opened.next, NextWork::Timer { spec, .. } if spec.id == id(1));
     ask(store, RetryJobs { jobs: vec![id(3)] }).await.unwrap();
     assert_eq!(open(store, &a, reading("k")).await.timers, [4, 3, 2, 1].map(id));
 }

@@ -171,7 +171,7 @@ impl OwnedSlots {
     #[inline(always)]
     fn take_from_word(&self, index: usize) -> Option<u32> {
         let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
-        let bits = self.free[index].fetch_update(AcqRel, Relaxed, without_first).ok()?;
+        let bits = self.free[index].try_update(AcqRel, Relaxed, without_first).ok()?;
         Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
     }
 

@@ -518,7 +518,7 @@ fn run(
 
 fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: ReplyDescriptor) {
     let unless_overdue = |word| (!Deadline(word).is_overdue()).then_some(Deadline::NONE.0);
-    match row.deadline_us().fetch_update(AcqRel, Acquire, unless_overdue) {
+    match row.deadline_us().try_update(AcqRel, Acquire, unless_overdue) {
         Ok(_) => claimed.complete(reply),
         Err(word) if Deadline(word).is_fatal() => await_death(),
         Err(_) => {

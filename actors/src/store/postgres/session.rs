@@ -7,7 +7,6 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
 use std::time::Duration;
@@ -293,7 +292,7 @@ impl PgSession {
     /// and closes the optional ones after a while.
     ///
     /// This method is cancel safe.
-    pub(super) async fn idle(&mut self) -> Infallible {
+    pub(super) async fn idle(&mut self) -> ! {
         let stays_open = self.role.is_essential() && self.database.state().listener.is_some();
         loop {
             let deadline = self.idle_deadline();

@@ -158,7 +158,7 @@ impl Host {
                 turn.state = Some(known.state.with(Some(record.to_json()), self.rng.i64(..)));
             }
             Ok(record) => {
-                let timers = record.map(|it| it.timers).unwrap_or_default();
+                let timers = record.map_or_default(|it| it.timers);
                 let others = known
                     .timers
                     .iter()

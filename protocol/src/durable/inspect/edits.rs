@@ -89,6 +89,6 @@ pub fn replacement(
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
     let old = old.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
-    let record = StoredActor::new(format, state, old.map(|it| it.timers).unwrap_or_default());
+    let record = StoredActor::new(format, state, old.map_or_default(|it| it.timers));
     Ok(State::default().with(Some(record.to_json()), random))
 }

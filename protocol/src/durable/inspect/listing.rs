@@ -32,7 +32,7 @@ pub struct ActorListing<'a> {
 impl<'a> ActorListing<'a> {
     /// Begins a page of up to `max` actors.
     pub fn new(query: &'a ActorQuery, cursor: Option<ActorCursor>, max: usize) -> Self {
-        let from = query.seek(cursor.map(|it| it.0).unwrap_or_default());
+        let from = query.seek(cursor.map_or_default(|it| it.0));
         let (unread, actors) = Default::default();
         Self { query, max: max.clamp(1, PAGE_MAX), from, unread, actors, units: 0 }
     }

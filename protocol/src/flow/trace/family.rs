@@ -50,7 +50,7 @@ impl<'a> FamilyBars<'a> {
     }
 
     pub(super) fn of(&self, source: &MailSource) -> &[&'a ChildEntry] {
-        self.entries.get(source).map(Vec::as_slice).unwrap_or_default()
+        self.entries.get(source).map_or_default(Vec::as_slice)
     }
 
     pub(super) fn children(&self, step: &str) -> &[&'a ChildEntry] {

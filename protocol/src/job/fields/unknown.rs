@@ -59,7 +59,7 @@ pub(super) fn check(
         Ok(Some(path)) => Err(Error::custom(format_args!(
             "unknown field `{}`, which this code would drop; run a release that has the field, or \
              declare it with the type meshwork::fields::Removed",
-            path.strip_prefix('.').unwrap_or(&path)
+            path.trim_prefix('.')
         ))),
         Err(TooManyProbes) => Err(Error::custom(
             "too many different objects have fields that this code does not write, so they cannot \

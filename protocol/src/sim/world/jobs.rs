@@ -87,7 +87,7 @@ impl World {
     pub fn service_changes(&self, host: HostIx) -> Vec<ServiceChange> {
         let machines = self.hosts[host].machines.as_ref();
         let changes = machines.and_then(|machines| machines.jobs.as_ref());
-        let changes = changes.map(|jobs| jobs.service_changes()).unwrap_or_default();
+        let changes = changes.map_or_default(|jobs| jobs.service_changes());
         changes.iter().map(|(_, change)| change.clone()).collect()
     }
 
@@ -103,7 +103,7 @@ impl World {
     /// Returns the quarantines that a running host has reported.
     pub fn quarantine_changes(&self, host: HostIx) -> Vec<QuarantineChange> {
         let jobs = self.hosts[host].machines.as_ref().and_then(|machines| machines.jobs.as_ref());
-        jobs.map(|jobs| jobs.quarantine_changes.clone()).unwrap_or_default()
+        jobs.map_or_default(|jobs| jobs.quarantine_changes.clone())
     }
 
     /// Lets the hosts see each other's processes exit, as on one machine.

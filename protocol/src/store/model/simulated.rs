@@ -1,6 +1,5 @@
 //! Methods of the in-memory table that only the simulator uses.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::JobTable;
@@ -26,9 +25,9 @@ impl Unclaimed<'_> {
 }
 
 impl GateRows for Unclaimed<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), !> {
         let held = self.table.held.values().flatten().filter_map(|seq| self.table.rows.get(seq));
         for row in held.filter(|row| !self.is_released(row)) {
             each(Names::of(&row.spec), row.state == JobState::Running);
@@ -36,7 +35,7 @@ impl GateRows for Unclaimed<'_> {
         Ok(())
     }
 
-    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         self.table.bucket(gate)
     }
 }

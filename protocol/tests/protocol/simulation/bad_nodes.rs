@@ -1,5 +1,6 @@
 //! Tests that a node that fails its jobs or crashes does not harm the jobs of other nodes.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -116,8 +117,9 @@ fn quarantine_ends_when_the_node_is_repaired_or_is_the_only_one_left() {
                 world.run_for(TERM);
             }
             let changes = world.quarantine_changes(0);
-            assert!(
-                matches!(changes[..], [QuarantineChange::Began { .. }, QuarantineChange::Ended(_)]),
+            assert_matches!(
+                changes[..],
+                [QuarantineChange::Began { .. }, QuarantineChange::Ended(_)],
                 "{changes:?}"
             );
         }

@@ -3,6 +3,7 @@
 //!
 //! `MESHWORK_SEEDS=20000` runs twenty times as many seeds as `./tests/run --full`.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use meshwork_protocol::dispatch::deque::ServiceChange;
@@ -53,7 +54,7 @@ fn longest_wait(world: &World, kind: JobKind, served: Instant) -> Duration {
     let waits = jobs.map(|(job, wanted)| {
         let from = wanted.accepted.expect("it was accepted").max(served);
         let begun = wanted.begun.unwrap_or_else(|| panic!("{job} never began"));
-        assert!(matches!(wanted.outcome, Some(Recorded::Succeeded(_))), "{wanted:?}");
+        assert_matches!(wanted.outcome, Some(Recorded::Succeeded(_)), "{wanted:?}");
         begun.saturating_since(from)
     });
     waits.max().unwrap_or_default()

@@ -38,5 +38,5 @@ pub(super) fn read_line(
 
 /// Returns `true` if [`read_line`] needs no more than `text`. A final CR may be half of a CRLF.
 pub(super) fn has_line(text: &[u8]) -> bool {
-    text.strip_suffix(b"\r").unwrap_or(text).iter().any(is_line_end)
+    text.trim_suffix(b"\r").iter().any(is_line_end)
 }

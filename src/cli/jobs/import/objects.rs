@@ -31,7 +31,7 @@ impl Objects {
     /// Takes the next line, and returns the records that it completes. `is_cut` means that the line
     /// was truncated at [`RECORD_BYTES_MAX`].
     pub(super) fn push(&mut self, line: &[u8], is_cut: bool) -> [Option<InputRecord>; 2] {
-        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+        let line = line.trim_prefix(BYTE_ORDER_MARK);
         let (content, indent) = (line.trim_ascii(), line.len() - line.trim_ascii_start().len());
         let is_object = content.starts_with(b"{");
         let is_new = is_object && self.open.as_ref().is_some_and(|open| !open.can_nest(indent));

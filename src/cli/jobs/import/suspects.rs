@@ -162,7 +162,7 @@ impl SuspectRows {
         let cells: Vec<CellKind> = values.iter().map(|value| CellKind::of(value.trim())).collect();
         let mut texts = values.iter().zip(&cells).filter(|(_, cell)| **cell == CellKind::Text);
         let only_text = texts.next().filter(|_| texts.next().is_none());
-        let only_text = only_text.map(|(text, _)| text.to_lowercase()).unwrap_or_default();
+        let only_text = only_text.map_or_default(|(text, _)| text.to_lowercase());
         let is_label = |word: Option<&str>| {
             word.is_some_and(|word| LABELS.contains(&word.trim_end_matches(':')))
         };

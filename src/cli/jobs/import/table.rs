@@ -19,7 +19,7 @@ use crate::cli::jobs::args::SuspectRowAction;
 
 /// The delimiters that are detected. Of those that fit equally well, the last is chosen, because a
 /// comma is the most likely to occur within values.
-pub(super) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
+pub(super) const DELIMITERS: [u8; 4] = *b"|,;\t";
 
 /// The delimiter of a table, and the position of its header.
 pub(super) struct CsvLayout {
@@ -41,7 +41,7 @@ impl CsvLayout {
     pub(super) fn detect(sample: &[u8], trusts_header: bool) -> Option<Self> {
         let first_line = sample.split(is_line_end).next()?.trim_ascii_start();
         // Honour Excel's `sep=` line, which declares the delimiter.
-        let named = match first_line.strip_prefix(b"\"").unwrap_or(first_line) {
+        let named = match first_line.trim_prefix(b"\"") {
             [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter, ..] => Some(*delimiter),
             _ => None,
         };

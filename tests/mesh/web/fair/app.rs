@@ -2,7 +2,6 @@
 //! `loud` has taken.
 
 use std::any::Any;
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
@@ -196,7 +195,7 @@ fn routes(config: &mut ServiceConfig) {
 }
 
 fn streaming(chunks: impl Stream<Item = Bytes> + 'static) -> HttpResponse {
-    HttpResponse::Ok().streaming(chunks.map(Ok::<_, Infallible>))
+    HttpResponse::Ok().streaming(chunks.map(Ok::<_, !>))
 }
 
 async fn hold(state: Data<State>) -> &'static str {

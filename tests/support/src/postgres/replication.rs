@@ -29,7 +29,7 @@ impl Server {
     /// Makes commits wait for a running `standby` of this server. If `standby` is `None`, commits
     /// wait for no standby.
     pub fn wait_for(&self, standby: Option<&Self>) {
-        let name = standby.map(|standby| name(standby.port())).unwrap_or_default();
+        let name = standby.map_or_default(|standby| name(standby.port()));
         self.set(&[("synchronous_commit", "on"), ("synchronous_standby_names", &name)]);
         if let Some(standby) = standby {
             self.await_standby(standby, "sync_state = 'sync'");

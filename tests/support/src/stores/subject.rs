@@ -71,7 +71,7 @@ impl TestClock {
     /// Shifts only the wall clock by this many milliseconds.
     pub fn shift_wall_clock(&self, by_ms: i64) {
         let set = |unix_ms: u64| Some(unix_ms.saturating_add_signed(by_ms));
-        self.unix_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set).unwrap();
+        self.unix_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, set).unwrap();
         self.write();
     }
 

@@ -1,5 +1,7 @@
 //! Processes with other keys, or with none, and payloads in the wrong place.
 
+use std::assert_matches;
+
 use meshwork::admin::{JobQuery, JobState};
 use meshwork::jobs::UntypedEnqueue;
 use meshwork::prelude::*;
@@ -267,12 +269,9 @@ async fn stores_still_recognize_a_repeated_id_or_compensation() {
         let job = |text: &str| Enqueue::new(&Wait(text.into())).id(id).tenant("a");
         let first = mesh.enqueue(job("same")).await.unwrap();
         assert!(rotated.enqueue(job("same")).await.unwrap().is_duplicate());
-        assert!(matches!(rotated.enqueue(job("other")).await, Err(EnqueueError::IdTaken(_))));
+        assert_matches!(rotated.enqueue(job("other")).await, Err(EnqueueError::IdTaken(_)));
         // A refused request must not change the tenant that the job's payloads are bound to.
-        assert!(matches!(
-            mesh.enqueue(job("same").tenant("b")).await,
-            Err(EnqueueError::IdTaken(_))
-        ));
+        assert_matches!(mesh.enqueue(job("same").tenant("b")).await, Err(EnqueueError::IdTaken(_)));
         rotated.signal(SendSignal::new(id, &Paid("paid".into()))).await.unwrap();
         assert_eq!(result(&rotated, &first).await, "paid");
 

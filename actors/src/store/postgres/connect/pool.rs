@@ -109,7 +109,8 @@ impl ConnectionPool {
     /// all.
     async fn try_take(&self) -> Result<Object, String> {
         let began = Instant::now();
-        let mut failure = Some(self.first_login.lock().await).filter(|_| self.is_empty());
+        let first_login = self.first_login.lock().await;
+        let mut failure = self.is_empty().then_some(first_login);
         if let Some(Some((at, error))) = failure.as_deref()
             && *at > began
         {

@@ -49,7 +49,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
         let is_root = trust.own_roots.iter().any(|root| root.as_ref() == certificate.as_ref());
-        let named = if is_root && parse(certificate).is_ok_and(|it| it.issuer == it.subject) {
+        let named = if is_root && parse(certificate).is_ok_and(|it| it.issuer() == it.subject()) {
             check_dates(&parse(certificate)?, now)?;
             ParsedCertificate::try_from(certificate).and_then(|it| verify_server_name(&it, name))
         } else {
@@ -106,21 +106,21 @@ impl ServerCertVerifier for Verifier {
 /// Parses a certificate of any version. rustls parses only version 3.
 fn parse(certificate: &CertificateDer<'_>) -> Result<TbsCertificate, CertificateError> {
     let parsed = Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    Ok(parsed.tbs_certificate)
+    Ok(parsed.tbs_certificate().clone())
 }
 
 fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
-    let key = parse(certificate)?.subject_public_key_info.to_der();
+    let key = parse(certificate)?.subject_public_key_info().to_der();
     key.map(Into::into).map_err(|_| CertificateError::BadEncoding)
 }
 
 fn check_dates(certificate: &TbsCertificate, now: UnixTime) -> Result<(), CertificateError> {
-    if now.as_secs() < certificate.validity.not_before.to_unix_duration().as_secs() {
+    if now.as_secs() < certificate.validity().not_before.to_unix_duration().as_secs() {
         return Err(CertificateError::NotValidYet);
     }
-    if now.as_secs() > certificate.validity.not_after.to_unix_duration().as_secs() {
+    if now.as_secs() > certificate.validity().not_after.to_unix_duration().as_secs() {
         return Err(CertificateError::Expired);
     }
     Ok(())
@@ -133,11 +133,11 @@ fn is_about_name(error: &Error) -> bool {
 
 /// Returns whether the certificate has no alternative names, and its common name matches `host`.
 fn has_common_name(certificate: &TbsCertificate, host: &ServerName<'_>) -> bool {
-    let mut extensions = certificate.extensions.iter().flatten();
+    let mut extensions = certificate.extensions().into_iter().flatten();
     if extensions.any(|extension| extension.extn_id == rfc5280::ID_CE_SUBJECT_ALT_NAME) {
         return false;
     }
-    let mut attributes = certificate.subject.0.iter().flat_map(|names| names.0.iter());
+    let mut attributes = certificate.subject().iter();
     let Some(common) = attributes.find(|it| it.oid == rfc4519::CN) else { return false };
     let (common, text) = (common.value.value(), host.to_str());
     // A wildcard stands for exactly one label of a host name.

@@ -133,9 +133,7 @@ impl Read for ReadOptions {
                 Ok::<_, RowError>(options.with_after(after.collect()))
             };
             let job = row.try_get::<_, Option<_>>(0)?.map(read);
-            Ok(job
-                .map(|it| it.unwrap_or_else(|_| EnqueueOptions::unreadable(*id)))
-                .unwrap_or_default())
+            Ok(job.map_or_default(|it| it.unwrap_or_else(|_| EnqueueOptions::unreadable(*id))))
         };
         rows.iter().zip(&self.jobs).map(options).collect()
     }

@@ -106,7 +106,7 @@ impl Password {
 
 /// Returns the password of a line `host:port:database:user:password`, if the other fields match.
 fn entry(line: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
-    let mut rest = line.strip_suffix(b"\r").unwrap_or(line);
+    let mut rest = line.trim_suffix(b"\r");
     if rest.starts_with(b"#") {
         return None;
     }

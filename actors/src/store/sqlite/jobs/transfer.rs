@@ -90,7 +90,7 @@ fn move_claim(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result
 pub(crate) fn read_claimed_job(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<ClaimedJob> {
     let mut read = tx.connection.prepare_cached(BY_ID)?;
     let job = read.query_row([job.as_bytes()], |row| claimed_job(tx, row))?;
-    let permit = tx.limits().map(|rules| rules.kept_permit(&job.spec)).unwrap_or_default();
+    let permit = tx.limits().map_or_default(|rules| rules.kept_permit(&job.spec));
     Ok(ClaimedJob { permit, ..job })
 }
 

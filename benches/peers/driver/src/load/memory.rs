@@ -52,6 +52,6 @@ async fn fill(plan: &Plan, enqueue: &str) -> Result<()> {
 
 fn peak_resident_kib() -> Result<f64> {
     let status = fs::read_to_string("/proc/self/status")?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    let peak = status.lines().find_map(|line| line.strip_circumfix("VmHWM:", "kB"));
     Ok(peak.context("/proc/self/status has no VmHWM")?.trim().parse()?)
 }

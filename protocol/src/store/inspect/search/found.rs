@@ -52,7 +52,7 @@ pub fn preview(arguments: &[u8]) -> String {
         return MARKER.into();
     }
     let start = &arguments[..arguments.len().min(PREVIEW_BYTES_MAX)];
-    start.utf8_chunks().next().map(|chunk| chunk.valid().to_owned()).unwrap_or_default()
+    start.utf8_chunks().next().map_or_default(|chunk| chunk.valid().to_owned())
 }
 
 /// A job that a search has found.

@@ -1,7 +1,6 @@
 //! The index of due jobs, as a claim searches it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use indexmap::IndexMap;
@@ -121,21 +120,17 @@ impl<'a> InMemory<'a> {
 
 impl<'a> DueJobs for InMemory<'a> {
     type Handler = &'a HandlerQueue;
-    type Error = Infallible;
+    type Error = !;
 
-    fn lane(&mut self, of: &'a HandlerQueue) -> Result<HandlerQueue, Infallible> {
+    fn lane(&mut self, of: &'a HandlerQueue) -> Result<HandlerQueue, !> {
         Ok(of.clone())
     }
 
-    fn level(&mut self, of: &'a HandlerQueue, below: i16) -> Result<Option<i16>, Infallible> {
+    fn level(&mut self, of: &'a HandlerQueue, below: i16) -> Result<Option<i16>, !> {
         Ok(self.of(AffinityFilter::Any, of).and_then(|due| due.level(below)))
     }
 
-    fn lowest(
-        &mut self,
-        of: &'a HandlerQueue,
-        above: Option<i16>,
-    ) -> Result<Option<i16>, Infallible> {
+    fn lowest(&mut self, of: &'a HandlerQueue, above: Option<i16>) -> Result<Option<i16>, !> {
         Ok(self.of(AffinityFilter::Any, of).and_then(|due| due.lowest(above)))
     }
 
@@ -144,7 +139,7 @@ impl<'a> DueJobs for InMemory<'a> {
         of: &'a HandlerQueue,
         level: i16,
         after: Option<&Tenant>,
-    ) -> Result<Option<DueJob>, Infallible> {
+    ) -> Result<Option<DueJob>, !> {
         let Some(due) = self.of(AffinityFilter::Any, of) else { return Ok(None) };
         let mut heads = due.heads(level, after);
         Ok(heads.find(|head| !self.excludes(&head.tenant, of)))
@@ -157,12 +152,12 @@ impl<'a> DueJobs for InMemory<'a> {
         level: i16,
         tenant: &Tenant,
         max: usize,
-    ) -> Result<Vec<DueJob>, Infallible> {
+    ) -> Result<Vec<DueJob>, !> {
         let due = self.of(affinity, of).filter(|_| !self.excludes(tenant, of));
-        Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
+        Ok(due.map_or_default(|due| due.jobs(level, tenant, max, self.skipped)))
     }
 
-    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Infallible> {
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, !> {
         Ok(self.keyed.get(&seq).filter(|node| *node != self.node).cloned())
     }
 }

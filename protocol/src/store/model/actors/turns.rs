@@ -1,6 +1,5 @@
 //! Provides the rows of the in-memory table to the [turns of actors](crate::store::actors::turns).
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::id::{FencingToken, JobId, Owner};
@@ -96,7 +95,7 @@ fn succeed(row: &mut TableRow, now: StoreTime, owner: &Owner, answer: &MessageOu
 }
 
 impl ActorRows for TableTurns<'_> {
-    type Error = Infallible;
+    type Error = !;
 
     fn now(&self) -> StoreTime {
         self.now
@@ -110,38 +109,38 @@ impl ActorRows for TableTurns<'_> {
         self.table.gates.rules.restricts(job)
     }
 
-    fn state(&self, key: &StateKey, known: i64) -> Result<State, Infallible> {
+    fn state(&self, key: &StateKey, known: i64) -> Result<State, !> {
         Ok(self.table.read_state(key, known))
     }
 
-    fn timers(&self, key: &StateKey) -> Result<Vec<StoredTimer>, Infallible> {
+    fn timers(&self, key: &StateKey) -> Result<Vec<StoredTimer>, !> {
         Ok(self.table.timers_of(self.now, key))
     }
 
-    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<StoredMessage>, Infallible> {
+    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<StoredMessage>, !> {
         let jobs = self.table.serial.get(&serial(key)).into_iter().flatten();
         Ok(jobs.take(max).map(|(_, seq)| self.stored(*seq)).collect())
     }
 
-    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<StoredMessage>, Infallible> {
+    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<StoredMessage>, !> {
         let has_key = |seq: &u64| StateKey::of(&self.table.rows[seq].spec).as_ref() == Some(key);
         Ok(self.table.seqs.get(job).copied().filter(has_key).map(|seq| self.stored(seq)))
     }
 
-    fn exists(&self, job: &JobId) -> Result<bool, Infallible> {
+    fn exists(&self, job: &JobId) -> Result<bool, !> {
         Ok(self.table.seqs.contains_key(job))
     }
 
-    fn has_hold(&self, key: &StateKey) -> Result<bool, Infallible> {
+    fn has_hold(&self, key: &StateKey) -> Result<bool, !> {
         Ok(self.table.unwindings.holder(&serial(key)).is_some())
     }
 
-    fn job(&self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {
+    fn job(&self, seq: u64) -> Result<Option<ClaimedJob>, !> {
         let job = self.table.rows[&seq].claimed(self.now);
         Ok(Some(ClaimedJob { permit: self.table.gates.rules.kept_permit(&job.spec), ..job }))
     }
 
-    fn unread_signals(&self, to: &Receiver) -> Result<Option<(JobId, usize)>, Infallible> {
+    fn unread_signals(&self, to: &Receiver) -> Result<Option<(JobId, usize)>, !> {
         let row = self.table.receiver(to).map(|seq| &self.table.rows[&seq]);
         let row = row.filter(|row| !row.state.is_final());
         Ok(row.map(|row| (row.spec.id, row.mail.unread_signals())))
@@ -152,7 +151,7 @@ impl ActorRows for TableTurns<'_> {
         job: &StoredMessage,
         since: DueTime,
         starts: bool,
-    ) -> Result<FencingToken, Infallible> {
+    ) -> Result<FencingToken, !> {
         self.table.starts += u64::from(starts);
         let (nth, floor) = (self.table.starts, self.table.token_floor);
         self.table.change(job.seq, |row| {
@@ -167,12 +166,7 @@ impl ActorRows for TableTurns<'_> {
         Ok(self.table.rows[&job.seq].token)
     }
 
-    fn postpone(
-        &mut self,
-        _: &StateKey,
-        timer: &StoredTimer,
-        to: DueTime,
-    ) -> Result<(), Infallible> {
+    fn postpone(&mut self, _: &StateKey, timer: &StoredTimer, to: DueTime) -> Result<(), !> {
         let is_own = |row: &TableRow| row.owner.as_ref() == Some(&self.owner.node);
         self.table.change_if(&timer.id, is_own, |row| {
             row.release();
@@ -182,17 +176,17 @@ impl ActorRows for TableTurns<'_> {
         Ok(())
     }
 
-    fn write_state(&mut self, key: &StateKey, state: &State) -> Result<(), Infallible> {
+    fn write_state(&mut self, key: &StateKey, state: &State) -> Result<(), !> {
         self.table.write_state(key, state);
         Ok(())
     }
 
-    fn succeed(&mut self, job: &StoredMessage, answer: &MessageOutcome) -> Result<(), Infallible> {
+    fn succeed(&mut self, job: &StoredMessage, answer: &MessageOutcome) -> Result<(), !> {
         self.table.change(job.seq, |row| succeed(row, self.now, self.owner, answer));
         Ok(())
     }
 
-    fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), Infallible> {
+    fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), !> {
         let (spec, affinity) = (call.clone(), self.owner.node.clone());
         let job = NewJob { spec, affinity, claim: false, start: false };
         self.table.insert_one(self.now, self.owner, &job, InsertAdmission::default());
@@ -204,12 +198,12 @@ impl ActorRows for TableTurns<'_> {
         Ok(())
     }
 
-    fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), Infallible> {
+    fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), !> {
         self.table.insert_all(self.now, &Insert { owner: self.owner.clone(), jobs });
         Ok(())
     }
 
-    fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), Infallible> {
+    fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), !> {
         self.table.change(self.table.seqs[job], |row| {
             (row.state, row.is_behind, row.due) = (JobState::Queued, false, self.now.after(0));
         });
@@ -224,7 +218,7 @@ impl ActorRows for TableTurns<'_> {
         Ok(())
     }
 
-    fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), Infallible> {
+    fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), !> {
         for timer in timers {
             if self.table.is_awaited(timer.seq) {
                 self.table.change(timer.seq, |row| {
@@ -238,12 +232,12 @@ impl ActorRows for TableTurns<'_> {
         Ok(())
     }
 
-    fn post(&mut self, signal: &PostSignal) -> Result<Posted, Infallible> {
+    fn post(&mut self, signal: &PostSignal) -> Result<Posted, !> {
         // Posting can fail only if the signal starts a job, which the signals of a turn never do.
         Ok(self.table.post_signal(self.now, signal, usize::MAX).unwrap_or(Posted::Unknown))
     }
 
-    fn settle(&mut self) -> Result<(), Infallible> {
+    fn settle(&mut self) -> Result<(), !> {
         self.table.settle(self.now);
         Ok(())
     }

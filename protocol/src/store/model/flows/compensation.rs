@@ -1,7 +1,5 @@
 //! The in-memory table's rows for the rules of [compensation](crate::store::flows::compensation).
 
-use std::convert::Infallible;
-
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
@@ -69,55 +67,55 @@ pub(super) struct TableCompensation<'a> {
 
 impl CompensationRows for TableCompensation<'_> {
     type Seq = u64;
-    type Error = Infallible;
+    type Error = !;
 
     fn now(&self) -> StoreTime {
         self.now
     }
 
-    fn attached_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, Infallible> {
+    fn attached_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, !> {
         let entries = self.table.rows[&seq].mail.iter();
         Ok(entries.filter_map(|entry| self.table.attached_child(entry)).collect())
     }
 
-    fn stored_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, Infallible> {
+    fn stored_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, !> {
         let rows = &self.table.rows;
         let children = rows[&seq].mail.iter().filter_map(MailEntry::child);
         Ok(children.filter_map(|child| Some((Some(child), rows.get(&child)?.spec.id))).collect())
     }
 
-    fn is_busy(&self, (seq, id): Descendant<u64>) -> Result<bool, Infallible> {
+    fn is_busy(&self, (seq, id): Descendant<u64>) -> Result<bool, !> {
         Ok(match seq {
             Some(seq) => self.table.is_busy(seq, &id),
             None => self.table.unwindings.has_waits(&id),
         })
     }
 
-    fn is_unwinding(&self, job @ (seq, id): Descendant<u64>) -> Result<bool, Infallible> {
+    fn is_unwinding(&self, job @ (seq, id): Descendant<u64>) -> Result<bool, !> {
         let state = seq.map(|seq| self.table.rows[&seq].state);
         let has_failed = matches!(state, Some(JobState::Dead | JobState::Cancelled));
         Ok(self.table.unwindings.has_waits(&id) || has_failed && self.is_busy(job)?)
     }
 
-    fn mark_undone(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn mark_undone(&mut self, seq: u64) -> Result<(), !> {
         if let Some(row) = self.table.rows.get_mut(&seq) {
             row.is_undone |= row.state != JobState::Succeeded;
         }
         Ok(())
     }
 
-    fn cancel(&mut self, seq: u64) -> Result<Option<JobState>, Infallible> {
+    fn cancel(&mut self, seq: u64) -> Result<Option<JobState>, !> {
         let id = self.table.rows[&seq].spec.id;
         Ok(self.table.cancel(self.now, &id).map(|_| self.table.rows[&seq].state))
     }
 
-    fn drop_compensations(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn drop_compensations(&mut self, seq: u64) -> Result<(), !> {
         let numbers: Vec<_> = self.table.mail(seq).registered().map(|(nth, _)| nth).collect();
         numbers.into_iter().for_each(|nth| self.table.remove_entry(seq, nth));
         Ok(())
     }
 
-    fn take_compensations(&mut self, seq: u64) -> Result<Vec<NewJob>, Infallible> {
+    fn take_compensations(&mut self, seq: u64) -> Result<Vec<NewJob>, !> {
         let mail = self.table.mail(seq);
         let (numbers, jobs): (Vec<_>, _) =
             mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
@@ -127,7 +125,7 @@ impl CompensationRows for TableCompensation<'_> {
         Ok(jobs)
     }
 
-    fn enqueue(&mut self, flow: JobId, jobs: Vec<NewJob>) -> Result<(), Infallible> {
+    fn enqueue(&mut self, flow: JobId, jobs: Vec<NewJob>) -> Result<(), !> {
         let insert = Insert::by_store(jobs);
         self.table.insert_all(self.now, &insert);
         for NewJob { spec, .. } in &insert.jobs {
@@ -137,31 +135,31 @@ impl CompensationRows for TableCompensation<'_> {
         Ok(())
     }
 
-    fn note_dead_compensation(&mut self, seq: u64, job: JobId) -> Result<(), Infallible> {
+    fn note_dead_compensation(&mut self, seq: u64, job: JobId) -> Result<(), !> {
         if self.table.unwindings.is_queued_compensation(&job) {
             self.table.unwindings.died.insert(seq);
         }
         Ok(())
     }
 
-    fn first_wait(&self, flow: JobId) -> Result<Option<UndoWait>, Infallible> {
+    fn first_wait(&self, flow: JobId) -> Result<Option<UndoWait>, !> {
         Ok(self.table.unwindings.first_wait(&flow))
     }
 
-    fn await_descendant(&mut self, flow: JobId, job: JobId) -> Result<(), Infallible> {
+    fn await_descendant(&mut self, flow: JobId, job: JobId) -> Result<(), !> {
         self.table.unwindings.await_descendant(flow, job);
         Ok(())
     }
 
-    fn end_waits_for(&mut self, job: JobId) -> Result<Vec<JobId>, Infallible> {
+    fn end_waits_for(&mut self, job: JobId) -> Result<Vec<JobId>, !> {
         Ok(self.table.unwindings.end_waits_for(job))
     }
 
-    fn has_hold(&self, flow: JobId) -> Result<bool, Infallible> {
+    fn has_hold(&self, flow: JobId) -> Result<bool, !> {
         Ok(self.table.unwindings.has_hold(&flow))
     }
 
-    fn release_hold(&mut self, flow: JobId) -> Result<(), Infallible> {
+    fn release_hold(&mut self, flow: JobId) -> Result<(), !> {
         let table = &mut *self.table;
         if let Some(key) = table.unwindings.release(&flow) {
             table.follow(&key);
@@ -170,7 +168,7 @@ impl CompensationRows for TableCompensation<'_> {
         Ok(())
     }
 
-    fn join_key(&mut self, job: JobId) -> Result<(), Infallible> {
+    fn join_key(&mut self, job: JobId) -> Result<(), !> {
         let table = &mut *self.table;
         // Bypass `JobTable::change`, which would settle a finished job a second time.
         if let Some(&seq) = table.seqs.get(&job)
@@ -183,7 +181,7 @@ impl CompensationRows for TableCompensation<'_> {
         Ok(())
     }
 
-    fn add_undoer(&mut self, job: JobId) -> Result<Option<u64>, Infallible> {
+    fn add_undoer(&mut self, job: JobId) -> Result<Option<u64>, !> {
         let table = &mut *self.table;
         let Some(&seq) = table.seqs.get(&job) else { return Ok(None) };
         let row = &table.rows[&seq];
@@ -202,7 +200,7 @@ impl CompensationRows for TableCompensation<'_> {
         Ok(Some(seq))
     }
 
-    fn remove_undoer(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn remove_undoer(&mut self, seq: u64) -> Result<(), !> {
         self.table.unwindings.remove_undoer(seq);
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Stores the steps of jobs in the in-memory table, and answers their waits.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::job::JobState;
@@ -37,8 +36,7 @@ impl TableRow {
                 let numbers = self.mail.next_of(&source);
                 let payloads =
                     numbers.iter().filter_map(|nth| self.mail.get(*nth)?.payload.clone());
-                let values =
-                    answer_values::<Infallible>(&source, payloads.map(Ok), numbers.len(), room);
+                let values = answer_values::<!>(&source, payloads.map(Ok), numbers.len(), room);
                 let Ok(Some(values)) = values else { return Saved::TooLarge };
                 if source.signal_name().is_some() {
                     self.mail.set_unread(numbers[0], None);

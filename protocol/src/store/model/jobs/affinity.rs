@@ -9,7 +9,7 @@ use crate::store::model::{Apply, JobTable};
 
 impl Apply<Route> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Route) -> StoreResult<Routed> {
-        let lanes = self.handlers.get(m.node()).map(|set| self.levels(set)).unwrap_or_default();
+        let lanes = self.handlers.get(m.node()).map_or_default(|set| self.levels(set));
         let (mut jobs, none) = (Vec::new(), BTreeSet::new());
         for range in &m.ranges {
             for (of, _) in &lanes {

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,16 +93,16 @@ impl JobTable {
 }
 
 impl GateRows for JobTable {
-    type Error = Infallible;
+    type Error = !;
 
-    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), !> {
         for row in self.held.values().flatten().filter_map(|seq| self.rows.get(seq)) {
             each(Names::of(&row.spec), row.state != JobState::Running && !row.resumes());
         }
         Ok(())
     }
 
-    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         Ok(self.gates.buckets.get(gate).copied())
     }
 }
@@ -117,19 +116,19 @@ struct TableClaim<'a> {
 }
 
 impl GateRows for TableClaim<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), !> {
         self.table.held(each)
     }
 
-    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         self.table.bucket(gate)
     }
 }
 
 impl WaitingJobs for TableClaim<'_> {
-    fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Infallible> {
+    fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, !> {
         let lanes: Vec<&HandlerQueue> = match key {
             Some(key) => self.table.gates.wakes.lanes_of(key).collect(),
             None => self.table.due.keys().collect(),
@@ -144,7 +143,7 @@ impl WaitingJobs for TableClaim<'_> {
         key: &str,
         after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> Result<Vec<(JobSortKey, Tenant)>, Infallible> {
+    ) -> Result<Vec<(JobSortKey, Tenant)>, !> {
         let Some(parked) = self.table.gates.parked.get(&(lane.clone(), key.into())) else {
             return Ok(Vec::new());
         };
@@ -159,7 +158,7 @@ impl WaitingJobs for TableClaim<'_> {
         lane: &HandlerQueue,
         tenant: Option<&Tenant>,
         max: usize,
-    ) -> Result<Vec<JobSortKey>, Infallible> {
+    ) -> Result<Vec<JobSortKey>, !> {
         let JobTable { due_of: own, due: any, keyed, .. } = &*self.table;
         let (node, except, skipped) =
             (&self.request.owner.node, &BlockedKinds::new(), &BTreeSet::new());
@@ -169,7 +168,7 @@ impl WaitingJobs for TableClaim<'_> {
 }
 
 impl ResumingFlows for TableClaim<'_> {
-    fn resuming_lanes(&self, below: i32) -> Result<Vec<(HandlerQueue, i16)>, Infallible> {
+    fn resuming_lanes(&self, below: i32) -> Result<Vec<(HandlerQueue, i16)>, !> {
         let highest =
             |due: &DueSet| i16::try_from(below).map_or_else(|_| due.highest(), |it| due.level(it));
         let lanes = self.table.gates.resuming.iter();
@@ -183,7 +182,7 @@ impl ResumingFlows for TableClaim<'_> {
         priority: i16,
         after: Option<&Tenant>,
         max: usize,
-    ) -> Result<Vec<ResumingFlow>, Infallible> {
+    ) -> Result<Vec<ResumingFlow>, !> {
         let jobs = self.table.gates.resuming.get(lane).and_then(|due| {
             let tenant = due.heads(priority, after).next()?.tenant;
             Some(due.jobs(priority, &tenant, max, &BTreeSet::new()))
@@ -202,26 +201,26 @@ impl ResumingFlows for TableClaim<'_> {
 }
 
 impl GatedJobs for TableClaim<'_> {
-    fn wakes(&self, max: usize) -> Result<Vec<Wake>, Infallible> {
+    fn wakes(&self, max: usize) -> Result<Vec<Wake>, !> {
         let (lanes, wakes) = (self.table.waking_lanes(self.handlers), &self.table.gates.wakes);
         Ok(lanes.flat_map(|(lane, _)| wakes.due(lane, self.now.monotonic_ms, max)).collect())
     }
 
-    fn set_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+    fn set_wake(&mut self, wake: &Wake) -> Result<(), !> {
         self.table.gates.wakes.set(wake);
         Ok(())
     }
 
-    fn remove_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+    fn remove_wake(&mut self, wake: &Wake) -> Result<(), !> {
         self.table.gates.wakes.remove(wake);
         Ok(())
     }
 
-    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Infallible> {
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, !> {
         Ok(self.table.gates.wakes.move_all(key, at_ms))
     }
 
-    fn park(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn park(&mut self, seq: u64) -> Result<(), !> {
         self.table.change(seq, |row| {
             // A job with an error is parked as failed, because the `error` of a scheduled job would
             // be read as a snooze reason.
@@ -231,7 +230,7 @@ impl GatedJobs for TableClaim<'_> {
         Ok(())
     }
 
-    fn unpark(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn unpark(&mut self, seq: u64) -> Result<(), !> {
         self.table.change(seq, |row| {
             row.state = JobState::Queued;
             row.affinity = self.request.owner.node.clone();
@@ -239,7 +238,7 @@ impl GatedJobs for TableClaim<'_> {
         Ok(())
     }
 
-    fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, Infallible> {
+    fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, !> {
         let parked = self.table.gates.parked.get(&(wake.lane.clone(), wake.key.clone()));
         let last = parked.and_then(|jobs| jobs.iter().rfind(|job| job.0.0 == priority));
         Ok(last.map(|job| job.1.clone()))
@@ -254,7 +253,7 @@ impl GatedJobs for TableClaim<'_> {
         self.table.planner.key_rounds.replace(&wake.lane, &wake.key, priority, round)
     }
 
-    fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, !> {
         Ok(self.table.levels(self.handlers).into_iter().map(|(lane, _)| lane.clone()).collect())
     }
 
@@ -263,23 +262,23 @@ impl GatedJobs for TableClaim<'_> {
         except: &ClaimFilter,
         closed: &BTreeSet<HandlerQueue>,
         max: usize,
-    ) -> Result<Vec<u64>, Infallible> {
+    ) -> Result<Vec<u64>, !> {
         let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
         Ok(self.table.select(self.now, &request, self.handlers, closed))
     }
 
-    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {
+    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, !> {
         Ok(self.table.rows.get(&seq).map(|row| row.claimed(self.now)))
     }
 
-    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Infallible> {
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), !> {
         if let Some(claimed) = self.table.claim_rows(self.now, self.request, vec![seq], 0).pop() {
             *job = claimed;
         }
         Ok(())
     }
 
-    fn start(&mut self, seq: u64) -> Result<(), Infallible> {
+    fn start(&mut self, seq: u64) -> Result<(), !> {
         self.table.starts += 1;
         let (nth, now) = (self.table.starts, self.now);
         self.table.change(seq, |row| {

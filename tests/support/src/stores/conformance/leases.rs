@@ -1,5 +1,6 @@
 //! Leases, generations and reaping.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use meshwork_protocol::id::{Generation, Owner};
@@ -229,7 +230,7 @@ pub(super) async fn a_generation_that_cannot_be_stored_is_refused(t: Subject) {
         term: None,
     };
     let refused = ask(&t.store, register(Generation(u64::MAX))).await;
-    assert!(matches!(refused, Err(StoreError::Unusable(_))), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Unusable(_)));
     assert_eq!(ask(&t.store, LeaseOf { node: node("a") }).await, Ok(None));
     assert_eq!(ask(&t.store, register(Generation(0))).await.unwrap().generation, Generation(1));
 }

@@ -1,5 +1,7 @@
 //! Signals, waits, children and compensations.
 
+use std::assert_matches;
+
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
@@ -293,7 +295,7 @@ pub(super) async fn concurrent_signals_start_exactly_one_job_if_no_job_has_their
     let first = (1..4).find(|n| id(*n) == job).unwrap();
     for name in ["x", "y", "z"] {
         let saved = poll(&t, claim(first, 1), name, &["signal a"], None).await;
-        assert!(matches!(saved, Saved::Answered(_)), "{saved:?}");
+        assert_matches!(saved, Saved::Answered(_));
     }
     die(&t, first).await;
     assert_eq!(send(1, 4).await, Ok(Posted::Stored(job)), "a repeat starts nothing");

@@ -1,5 +1,7 @@
 //! Continuing, rewinding, cancelling and resuming flows.
 
+use std::assert_matches;
+
 use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
@@ -51,7 +53,7 @@ pub(super) async fn continuing_a_flow_keeps_its_serial_key_and_signals_but_disca
         send(&t, "a", n).await;
     }
     poll(&t, claim(1, 1), "w", &["signal a"], None).await;
-    assert!(matches!(flow(&t).await, StoredFlow { version: 7, has_compensations: true, .. }));
+    assert_matches!(flow(&t).await, StoredFlow { version: 7, has_compensations: true, .. });
 
     for (stale, run) in [(claim(1, 2), 1), (claim(1, 1), 2), (claim(8, 1), 1)] {
         assert_eq!(next_run(&t, stale, run).await, Continued::NotOwner);
@@ -130,10 +132,7 @@ pub(super) async fn cancelled_flow_can_store_a_last_step_but_cannot_receive_sign
     }
     assert_eq!(next_run(&t, claim(1, 1), 1).await, Continued::Cancelled);
     assert_eq!(names(&t).await, ["s", "u"]);
-    assert!(matches!(
-        flow(&t).await,
-        StoredFlow { is_cancelled: true, has_compensations: true, .. }
-    ));
+    assert_matches!(flow(&t).await, StoredFlow { is_cancelled: true, has_compensations: true, .. });
 }
 
 pub(super) async fn rewinding_a_flow_restores_the_signals_that_its_discarded_waits_had_consumed(
@@ -158,7 +157,7 @@ pub(super) async fn rewinding_a_flow_restores_the_signals_that_its_discarded_wai
     die(&t, 1).await;
     assert_eq!(rewind(&t, 1, 1, "w1").await, Rewound::Done);
     assert_eq!(names(&t).await, ["w0"]);
-    assert!(matches!(flow(&t).await, StoredFlow { run: 2, fresh_run: 1, version: 7, .. }));
+    assert_matches!(flow(&t).await, StoredFlow { run: 2, fresh_run: 1, version: 7, .. });
     assert_eq!(run(&t, &a).await, [id(1)]);
     for (name, payload) in [("w1", odd), ("w2", "2"), ("w3", "3"), ("w4", "4")] {
         let saved = poll(&t, claim(1, 3), name, &["signal a"], None).await;

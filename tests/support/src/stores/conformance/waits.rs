@@ -12,7 +12,7 @@ use super::fixtures::*;
 
 async fn waits(t: &Subject, n: u64) -> Vec<WaitReason> {
     let mut waits = ask(&t.store, ReadWaits { jobs: vec![id(99), id(n)] }).await.unwrap();
-    waits.pop().map(|(_, waits)| waits).unwrap_or_default()
+    waits.pop().map_or_default(|(_, waits)| waits)
 }
 
 pub(super) async fn store_lists_every_reason_why_a_job_is_waiting(t: Subject) {

@@ -96,7 +96,7 @@ fn replies(row: &Row) -> Result<Option<Vec<CloseOutcome>>, RowError> {
     let continued: HashSet<i32> = list(row, "continued")?.into_iter().collect();
     let undelivered: Vec<i32> = list(row, "undelivered")?;
     let reply = |(turn, verdict): (i32, &str)| {
-        let signals = undelivered.chunks_exact(2).filter(|pair| pair[0] == turn);
+        let signals = undelivered.as_chunks::<2>().0.iter().filter(|pair| pair[0] == turn);
         Ok(match verdict {
             "done" | "repeated" => CloseOutcome::Done {
                 has_more: continued.contains(&turn),
