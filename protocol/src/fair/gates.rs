@@ -81,7 +81,7 @@ pub struct ClaimFilter {
 pub struct ClaimProgress {
     /// The lowest priority to select.
     pub lowest: Option<i32>,
-    /// Whether the first job of a selection has been admitted, which may be that of the lowest priority.
+    /// Whether the first job of a selection has been admitted, which may be that of a lower priority.
     pub has_first: bool,
     /// The priority, lane and tenant of the job that was admitted last.
     pub last: Option<(i16, HandlerQueue, Tenant)>,

@@ -37,7 +37,7 @@ const RECOVERY: Duration = Duration::from_secs(12);
 const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a waiting job may be overtaken by lower priorities. This is not zero, because every
-/// eighth claim takes the jobs with the lowest priority.
+/// eighth claim takes a job of a lower priority.
 const OVERTAKEN_MAX: u32 = 2;
 
 /// The time of the latest job start, by priority.

@@ -356,7 +356,9 @@ pub(super) struct ClaimRow<'a> {
     /// The fields of the [`ClaimPlan`], with the rounds by priority.
     nth: u64,
     #[serde(skip_serializing_if = "Not::not")]
-    takes_lowest: bool,
+    takes_lower: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_lower: Option<i16>,
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     rounds: IndexMap<i16, Rounds>,
     /// The weight of the tenants that are not in `weights`.
@@ -422,7 +424,8 @@ struct Rounds {
 impl<'a> ClaimRow<'a> {
     pub(super) fn follow(&mut self, planner: &ClaimPlanner) {
         let plan = planner.plan(self.filter);
-        (self.nth, self.takes_lowest) = (plan.nth, plan.takes_lowest);
+        (self.nth, self.takes_lower) = (plan.nth, plan.takes_lower());
+        self.last_lower = plan.last_lower.filter(|_| self.takes_lower);
         let encode = |Round { id, last, left, began_ms }: &Round| {
             // The counterpart of `name_after`.
             let from = if *left > 0 { last.to_string() } else { format!("{last}\u{1}") };
@@ -451,7 +454,8 @@ impl<'a> ClaimRow<'a> {
             start: (*start).min(CLAIM_MAX),
             filter: except,
             nth: 0,
-            takes_lowest: false,
+            takes_lower: false,
+            last_lower: None,
             rounds: IndexMap::new(),
             weight,
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),

@@ -28,8 +28,8 @@ use crate::store::jobs::affinity::ReservedRange;
 use crate::store::limits::rules::{Gate, LimitScope};
 use crate::store::limits::turns::KeyRounds;
 
-/// One in this many claims takes a job of the lowest priority, to prevent starvation.
-pub(super) const LOWEST_EVERY: u64 = 8;
+/// One in this many claims takes a job of a lower priority, to prevent starvation.
+pub(super) const LOWER_EVERY: u64 = 8;
 
 /// The maximum number of unfinished rounds of priorities, and again of gates. A claim may have to send
 /// them all. Beyond it, the round that has been idle the longest starts over.
@@ -40,8 +40,8 @@ const ROUNDS_MAX: usize = 128;
 pub struct ClaimPlan {
     /// The number of earlier claims.
     pub nth: u64,
-    /// Whether the claim begins with one job of the lowest priority, if higher ones have jobs too.
-    pub takes_lowest: bool,
+    /// The lower priorities take turns in ascending order. This one had the last turn.
+    pub last_lower: Option<i16>,
     /// The unfinished rounds of priorities.
     pub rounds: IndexMap<i16, Round>,
     /// The unfinished rounds of gates. Within a priority, the claim serves the lanes of these gates in
@@ -147,18 +147,25 @@ impl ClaimPlanner {
             }
         }
         plan.gates_last.retain(|it| plan.gate_rounds.keys().any(|(priority, _)| priority == it));
+        if plan.takes_lower() {
+            plan.last_lower = jobs.iter().map(|job| job.spec.priority).min().or(plan.last_lower);
+        }
         plan.nth += 1;
-        plan.takes_lowest = (plan.nth + 1).is_multiple_of(LOWEST_EVERY);
         std::mem::take(&mut self.reserved)
     }
 }
 
 impl ClaimPlan {
+    /// Returns whether the claim begins with one job of a priority below the highest that has jobs.
+    pub fn takes_lower(&self) -> bool {
+        (self.nth + 1).is_multiple_of(LOWER_EVERY)
+    }
+
     /// Returns the priorities at which a full claim may have left jobs. It has drained the higher ones.
     fn stops(&self, jobs: &[ClaimedJob]) -> [Option<i16>; 2] {
         let priorities = || jobs.iter().map(|job| job.spec.priority);
         let lowest = priorities().min();
-        [lowest, priorities().filter(|it| self.takes_lowest && Some(*it) > lowest).min()]
+        [lowest, priorities().filter(|it| self.takes_lower() && Some(*it) > lowest).min()]
     }
 
     /// Moves the rounds of the limit keys of `jobs`. A key that is not `scarce` loses its round.

@@ -51,8 +51,11 @@ impl ClaimPlanner {
             reserved,
             completed: Vec::new(),
         };
-        if max > 0 && plan.takes_lowest && !tenants.progress.has_first {
-            claim.take_lowest(&handlers)?;
+        if max > 0 && plan.takes_lower() && !tenants.progress.has_first {
+            claim.take_lower(&handlers, plan.last_lower)?;
+            if plan.last_lower.is_some() {
+                claim.take_lower(&handlers, None)?;
+            }
         }
         let affinities: &[_] = match tenants.affinity_window() {
             Some(_) => &[AffinityFilter::Own, AffinityFilter::Any],
@@ -133,9 +136,10 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         self.taken.len() < max && !self.reserved.has_enough
     }
 
-    /// Takes the next job of the lowest priority below the highest, whatever its affinity.
-    fn take_lowest(&mut self, handlers: &[(D::Handler, i16)]) -> Result<(), D::Error> {
-        let (highest, mut above) = (handlers.iter().map(|(_, level)| *level).max(), None);
+    /// Begins an empty claim with a job of the lowest priority between `above` and the highest, whatever
+    /// its affinity.
+    fn take_lower(&mut self, handlers: &[(D::Handler, i16)], mut above: Option<i16>) -> Result<(), D::Error> {
+        let highest = handlers.iter().map(|(_, level)| *level).max();
         while self.taken.is_empty() {
             let mut lowest = Vec::with_capacity(handlers.len());
             for (handler, _) in handlers {
@@ -307,7 +311,7 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         for &(_, tenant, seq) in &rotation {
             self.taken.push(seq);
             // `known` is needed only if this claim searches again. Once `room` is used up, it does so
-            // only after `take_lowest`.
+            // only after `take_lower`.
             if !is_full || room == 1 {
                 self.known.entry(tenant.clone()).or_default().insert(seq);
             }

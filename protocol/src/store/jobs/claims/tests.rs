@@ -4,7 +4,6 @@ use std::time::Duration;
 use indexmap::IndexMap;
 use proptest::prelude::*;
 
-use super::plan::LOWEST_EVERY;
 use super::*;
 use crate::dispatch::deque::fixtures::{claimed, spec};
 use crate::fair::BlockedKinds;
@@ -102,6 +101,17 @@ fn every_eighth_claim_takes_one_job_of_the_lowest_priority() {
     let taken: Vec<_> = (0..8).map(|_| due.take(&mut rotation, 2)).collect();
     assert!(taken[..7].iter().all(|taken| *taken == [1, 2]));
     assert_eq!(taken[7], [3, 1]);
+}
+
+#[test]
+fn lower_priorities_take_turns_under_a_flood_of_the_highest() {
+    let levels = [(1, 9), (2, 9), (3, 5), (4, 0), (5, -5)];
+    let due = Due::new(&levels.map(|(seq, priority)| (seq, "a", priority, true)));
+    for max in [1, 2] {
+        let mut planner = ClaimPlanner::default();
+        let taken = (0..48).flat_map(|_| due.take(&mut planner, max));
+        assert_eq!(Vec::from_iter(taken.filter(|seq| *seq > 2)), [5, 4, 3, 5, 4, 3], "{max}");
+    }
 }
 
 #[test]
@@ -240,6 +250,7 @@ proptest! {
         jobs in prop::collection::vec((0usize..5, -1i16..2, any::<bool>()), 0..60),
         max in 0usize..40,
         claims in 0u64..20,
+        last_lower in prop::option::of(-1i16..2),
         except in 0usize..6,
     ) {
         let names = ["a", "b", "c", "d", "e"];
@@ -250,15 +261,14 @@ proptest! {
             .map(|((of, priority, own), seq)| (seq, names[of], priority, own))
             .collect();
         let rounds = (-1..2).map(|level| (level, Round { id: 0, last: tenant("c"), left: 0, began_ms: 60 }));
-        let takes_lowest = (claims + 1).is_multiple_of(LOWEST_EVERY);
-        let plan = ClaimPlan { nth: claims, takes_lowest, rounds: rounds.collect(), ..ClaimPlan::default() };
+        let plan = ClaimPlan { nth: claims, last_lower, rounds: rounds.collect(), ..ClaimPlan::default() };
+        let around = u64::from(plan.takes_lower());
         let mut rotation = ClaimPlanner { plans: [plan, ClaimPlan::default()], ..ClaimPlanner::default() };
         let taken = Due::new(&jobs).take_except(&mut rotation, &except, max);
         let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
         prop_assert_eq!(taken.len(), max.min(jobs.len()));
         let known: BTreeSet<u64> = taken.iter().copied().collect();
         prop_assert_eq!(known.len(), taken.len());
-        let around = u64::from(takes_lowest);
         for priority in -1..2 {
             let of = |name: &str, is_taken: bool| {
                 let of = jobs.iter().filter(|(seq, of, level, _)| {

@@ -379,6 +379,20 @@ pub(super) async fn new_tenants_cannot_starve_a_tenant_whose_name_sorts_first(t:
     assert_eq!(claimed, [3, 4, 5, 6, 99, 7].map(id));
 }
 
+pub(super) async fn every_lower_priority_gets_turns_under_a_flood(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let job = |n, priority| unclaimed(JobSpec { priority, ..spec(n) }, "a");
+    let lower = [(1, -5), (2, -5), (3, 0), (4, 0), (5, 5), (6, 5)];
+    let flood = (100..200).map(|n| (n, 9));
+    insert(&t.store, &a, flood.chain(lower).map(|(n, priority)| job(n, priority)).collect()).await;
+    let mut claimed = Vec::new();
+    for _ in 0..48 {
+        claimed.extend(claim_due(&t.store, &a, 2).await);
+    }
+    claimed.retain(|job| job.spec.priority < 9);
+    assert_eq!(ids(&claimed), [1, 3, 5, 2, 4, 6].map(id));
+}
+
 pub(super) async fn claim_reports_how_long_each_job_was_due(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let ms = Duration::from_millis;

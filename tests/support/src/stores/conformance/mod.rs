@@ -184,6 +184,7 @@ cases! {
         only_the_running_attempt_of_a_job_can_record_progress,
         claim_skips_tenants_and_handlers_at_a_limit,
         claim_serves_tenants_by_weight,
+        every_lower_priority_gets_turns_under_a_flood,
         claim_ends_at_its_size_limit_and_the_next_continues_the_round,
         tenants_take_turns_in_a_claim_regardless_of_the_affinity_of_their_jobs,
         new_tenants_cannot_starve_a_tenant_whose_name_sorts_first,

@@ -189,11 +189,12 @@ BEGIN
     END LOOP;
 END $$;
 
--- Claims the next job of the lowest priority below `highest`, whatever its affinity.
-CREATE OR REPLACE FUNCTION meshwork.claim_lowest(me meshwork.caller, request jsonb, first_stamp bigint, highest integer, INOUT claim meshwork.claim)
-LANGUAGE plpgsql AS $$
+-- Claims the next job of the lowest priority between `above` and `highest`, whatever its affinity.
+CREATE OR REPLACE FUNCTION meshwork.claim_lower(
+    me meshwork.caller, request jsonb, first_stamp bigint, above integer, highest integer, INOUT claim meshwork.claim
+) LANGUAGE plpgsql AS $$
 DECLARE
-    lowest meshwork.due_level := meshwork.next_level(claim.search, -32769, false);
+    lowest meshwork.due_level := meshwork.next_level(claim.search, above, false);
 BEGIN
     WHILE lowest.level < highest LOOP
         claim := meshwork.claim_level(me, request, first_stamp, lowest, false, 1, claim);
@@ -273,8 +274,13 @@ BEGIN
     END IF;
     claim := ROW(search, memory ->> 'resumed', NULL, NULL, jobs, NULL, false, 0, gating);
 
-    IF is_locked AND most > 0 AND request ? 'takes_lowest' THEN
-        claim := meshwork.claim_lowest(me, request, first_stamp, highest.level, claim);
+    IF is_locked AND most > 0 AND request ? 'takes_lower' THEN
+        IF request ? 'last_lower' THEN
+            claim := meshwork.claim_lower(me, request, first_stamp, (request -> 'last_lower')::integer, highest.level, claim);
+        END IF;
+        IF claim.jobs = '{}' THEN
+            claim := meshwork.claim_lower(me, request, first_stamp, -32769, highest.level, claim);
+        END IF;
     END IF;
     IF is_locked AND me.limit_scopes & {RATE_LIMITS} > 0 THEN
         claim := meshwork.claim_with_flows(me, request, first_stamp, most, claim);
