@@ -110,6 +110,7 @@ fn run(command: Command) -> ExitCode {
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Update(args) => cli::jobs::update::run(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
+        Command::Weights(args) => cli::jobs::weights::run(&args),
         Command::Erase(args) => cli::jobs::erase::run(&args),
         Command::Retention(args) => cli::jobs::retention::run(&args),
         Command::Limits(args) => cli::jobs::limits::run(&args),

@@ -107,6 +107,7 @@ pub(crate) enum Command {
     Pause(PauseArgs),
     Resume(ResumeArgs),
     Limits(LimitsArgs),
+    Weights(crate::cli::jobs::weights::WeightsArgs),
     Schedules(SchedulesArgs),
     Sim(SimArgs),
     Passes(PassesArgs),

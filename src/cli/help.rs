@@ -28,7 +28,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "erase",
         ],
     ),
-    ("Control when jobs run", &["queues", "pause", "resume", "limits", "schedules"]),
+    ("Control when jobs run", &["queues", "pause", "resume", "limits", "weights", "schedules"]),
     ("Manage actors", &["actors", "actor", "singletons"]),
     ("Get help", &["help", "runbook", "man", "completions"]),
 ];

@@ -11,8 +11,8 @@ use meshwork_actors::jobs::messages::ThreadsHandle;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::runtime::fair::BlockingPool;
+use meshwork_actors::runtime::weights::TenantWeights;
 use meshwork_actors::runtime::work::WORK;
-use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::job::{AttemptEnd, Claim, HandlerRetries, JobSpec};
 use tokio::sync::oneshot;
 
@@ -58,7 +58,7 @@ where
 #[derive(Clone)]
 pub(crate) struct Threads {
     pub(crate) pool: BlockingPool,
-    pub(crate) tenants: Arc<TenantOptionsMap>,
+    pub(crate) weights: Arc<TenantWeights>,
 }
 
 pub(crate) struct BlockingRunner<J, Args, H> {
@@ -146,7 +146,7 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
 {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         let (handler, tenant) = (self.handler.clone(), attempt.job.spec.tenant.clone());
-        let weight = self.threads.tenants.of(&tenant).share();
+        let weight = self.threads.weights.of(&tenant);
         let limit = self.options.limit(&attempt.job.spec);
         let at_most_once = attempt.job.spec.terms.at_most_once;
         let (begins, begun) = oneshot::channel();

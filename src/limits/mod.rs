@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Jobs on all nodes together, such as the calls to a partner's API | [`Limit`] |
 //! | One job type on each node | [`JobOptions`](crate::JobOptions) |
-//! | One tenant on each node, or to set its weight | [`TenantOptions`] |
+//! | One tenant on each node, or to set its weight | [`TenantOptions`], [`MeshHandle::set_tenant_weight`](crate::MeshHandle::set_tenant_weight) |
 //! | A limit key or tenant, to no jobs at all for a time | [`MeshHandle::pause_limit_key`](crate::MeshHandle::pause_limit_key), [`MeshHandle::pause_tenant`](crate::MeshHandle::pause_tenant) |
 //!
 //! # Examples
@@ -19,13 +19,15 @@
 
 mod handle;
 mod pauses;
+mod weights;
 
-pub use meshwork_actors::admin::LimitError;
+pub use meshwork_actors::admin::{LimitError, WeightError};
 pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
 pub use meshwork_protocol::store::limits::pauses::Pause;
 pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
 };
+pub use meshwork_protocol::store::weights::TenantWeight;
 
 #[doc(no_inline)]
 pub use crate::{Limit, Tenant};

@@ -94,6 +94,7 @@ pub(super) const ASSETS: &[Asset] = &[
     asset!("app/trace-axis.js"),
     asset!("app/trace-row.js"),
     asset!("app/update-form.js"),
+    asset!("app/weights.js"),
     asset!("vendor/hooks.js"),
     asset!("vendor/preact.js"),
     asset!("vendor/LICENSE", "text/plain; charset=utf-8"),

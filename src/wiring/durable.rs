@@ -82,7 +82,6 @@ impl DurableWiring {
         running: &mut Vec<RunningActor>,
     ) {
         let Self { unstarted, recipients, config, runner, registered } = self;
-        let tenants = Arc::new(config.sharing.tenants.clone());
         let shards =
             unstarted.shards.into_iter().zip(&arbiters.actors).zip(&recipients.host.shards);
         for ((unstarted, arbiter), ActorShardHandle { polling, .. }) in shards {
@@ -91,7 +90,7 @@ impl DurableWiring {
                 identity: w.reads("ActorShard", &shared.identity),
                 metrics: w.writes("ActorShard", &shared.metrics),
                 polling: w.writes("ActorShard", polling),
-                tenants: tenants.clone(),
+                weights: w.reads("ActorShard", &shared.weights),
                 runner: runner.clone(),
             };
             let host = recipients.shards.clone();

@@ -19,13 +19,13 @@ use meshwork_actors::jobs::tenant_shard::{self, TenantShard};
 use meshwork_actors::membership::hints::Hints;
 use meshwork_actors::membership::messages::Transmit;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
+use meshwork_actors::runtime::weights::TenantWeights;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::dispatch::deque::Dispatcher;
 use meshwork_protocol::dispatch::lease::LeaseHolder;
 use meshwork_protocol::dispatch::steal::{RateLimit, Thief};
-use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::sort::CollectOrdered;
 
@@ -79,6 +79,7 @@ impl Recipients {
                     release: w.given("LeaseKeeper", STORE, &store.release),
                     finish: w.given("LeaseKeeper", STORE, &store.finish),
                     register: w.given("LeaseKeeper", STORE, &store.register),
+                    list_weights: w.given("LeaseKeeper", STORE, &store.list_weights),
                 },
                 cancel: [
                     w.recipient("LeaseKeeper", &jobs.executor),
@@ -105,6 +106,10 @@ impl Recipients {
                 links: [
                     w.recipient("LeaseKeeper", &membership.ring_keeper),
                     w.recipient("LeaseKeeper", &jobs.deque),
+                ],
+                weights: [
+                    w.recipient("LeaseKeeper", &jobs.deque),
+                    w.recipient("LeaseKeeper", &durable.host),
                 ],
                 hints: hints(w, "LeaseKeeper"),
             },
@@ -203,8 +208,7 @@ pub(crate) struct Setup {
     /// The handlers whose jobs a test runs on behalf of this node.
     pub(crate) run_by_test: HandlerSet,
     pub(crate) extensions: Extensions,
-    /// The weights and limits of the tenants.
-    pub(crate) tenants: Arc<TenantOptionsMap>,
+    pub(crate) weights: Arc<TenantWeights>,
     /// Time that a handler has to return once its job is cancelled.
     pub(crate) cancel_grace: Duration,
     /// The store's notices about jobs that were enqueued without a node.
@@ -272,7 +276,7 @@ impl JobWiring {
                 polling: w.writes("TenantShard", polling),
                 handlers: setup.handlers.clone(),
                 hooks: setup.hooks.clone(),
-                tenants: setup.tenants.clone(),
+                weights: w.reads("TenantShard", &shared.weights),
                 cancel_grace: setup.cancel_grace,
             };
             let answered = recipients.shards.clone();
@@ -324,6 +328,7 @@ impl JobWiring {
                 identity: w.writes("LeaseKeeper", &shared.identity),
                 metrics: w.writes("LeaseKeeper", &shared.metrics),
                 load: w.reads("LeaseKeeper", &shared.load),
+                weights: w.writes("LeaseKeeper", &shared.weights),
             };
             move |_| LeaseKeeper::new(machines.leases, setup, recipients.lease_keeper)
         });

@@ -202,6 +202,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         metrics,
         keyring: Arc::new(ArcSwap::from_pointee(parts.keyring)),
         load: Arc::default(),
+        weights: parts.setup.weights.clone(),
         table,
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
         connector: links.connector(),

@@ -8,6 +8,7 @@ use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
+use meshwork_actors::runtime::weights::TenantWeights;
 use meshwork_actors::transport::linker::Linker;
 use meshwork_actors::transport::links::Connector;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -21,6 +22,7 @@ pub(super) struct Shared {
     pub(super) linker: Arc<Linker>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) load: Arc<LoadCell>,
+    pub(super) weights: Arc<TenantWeights>,
     pub(super) table: Arc<ArcSwap<MemberTable>>,
     pub(super) ring: Arc<ArcSwap<HashRing>>,
     pub(super) connector: Arc<dyn Connector>,

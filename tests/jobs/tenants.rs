@@ -192,3 +192,41 @@ async fn load_shedding_rejects_only_the_overloaded_tenant() {
     }
     mesh.shutdown(Duration::from_secs(5)).await;
 }
+
+#[test_macros::actix]
+async fn running_node_applies_a_stored_weight() {
+    const BACKLOG: usize = 2_000;
+    let (send, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move |_: Brief, cx: JobContext| {
+        let _ = send.send(cx.tenant().as_str() == "heavy");
+        async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            Ok(())
+        }
+    };
+    let mesh = Mesh::on(Store::memory()).slots(1).job(handler).start().await.unwrap();
+    let heavy = "heavy".parse().unwrap();
+    let error = mesh.set_tenant_weight(&heavy, 0).await.unwrap_err();
+    assert_eq!(error.to_string(), "weight is 0, must be 1 to 1000");
+    assert_eq!(mesh.set_tenant_weight(&heavy, 100).await, Ok(true));
+    mesh.pause_queue("default").await.unwrap();
+    for _ in 0..BACKLOG {
+        for tenant in ["heavy", "light"] {
+            mesh.enqueue(Enqueue::new(&Brief).tenant(tenant)).await.unwrap();
+        }
+    }
+    mesh.resume_queue("default").await.unwrap();
+    let mut light = 0;
+    loop {
+        let mut of_light = 0;
+        for _ in 0..100 {
+            of_light += usize::from(!started.recv().await.unwrap());
+        }
+        light += of_light;
+        assert!(light < BACKLOG - 100, "the tenants have had equal shares throughout");
+        if of_light <= 5 {
+            break;
+        }
+    }
+    mesh.shutdown(Duration::ZERO).await;
+}

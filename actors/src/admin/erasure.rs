@@ -91,6 +91,7 @@ impl Admin<'_> {
         }
         if is_wanted {
             self.store.call(PauseGate::tenant(tenant, PauseChange::Resume)).await?;
+            self.remove_weight(tenant).await?;
             self.edit_erasures(&|all| all.retain(|of, it| (of, *it) != (tenant, request))).await?;
         }
         Ok(!pass.is_wanted().await?)

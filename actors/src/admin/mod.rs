@@ -18,6 +18,7 @@ mod rewinds;
 mod search;
 mod singletons;
 mod traces;
+mod weights;
 
 use actix::Recipient;
 use meshwork_protocol::wire::nudge::Nudge;
@@ -30,6 +31,7 @@ pub use self::retries::{Retried, RetrySelection};
 pub use self::rewinds::{Rerun, RewindError};
 pub use self::search::Pages;
 pub use self::traces::TracedJob;
+pub use self::weights::WeightError;
 use crate::jobs::messages::CancelJobs;
 use crate::store::messages::StoreHandle;
 

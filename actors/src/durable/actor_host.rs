@@ -9,7 +9,7 @@
 //! - [`Parcels`] and [`LinkLost`] from the courier;
 //! - [`HostEvents`] from the deque owner;
 //! - [`TurnsRan`] from the shards;
-//! - [`CancelAll`], [`CancelClaims`] and [`AuditClaims`] from the lease keeper;
+//! - [`CancelAll`], [`CancelClaims`], [`AuditClaims`] and [`WeightsChanged`] from the lease keeper;
 //! - [`AwaitIdle`] and [`CancelAll`] during a drain.
 //!
 //! It sends:
@@ -48,7 +48,7 @@ use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
 use crate::jobs::attempt::{DropTracker, Polling};
 use crate::jobs::messages::{
     AuditClaims, AwaitIdle, CancelAll, CancelClaims, HostEvents, MessageEvents, NudgeNodes,
-    RequestFailed, ShedMessages,
+    RequestFailed, ShedMessages, WeightsChanged,
 };
 use crate::jobs::records;
 use crate::runtime::clock::unix_ms;
@@ -343,6 +343,14 @@ impl Handler<Responded> for ActorHost {
         }
         self.input_batched([Input::Response(response)], ctx);
         self.setup.metrics.record_store_waits(self.driver.machine().store_waits());
+    }
+}
+
+impl Handler<WeightsChanged> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, WeightsChanged(stored): WeightsChanged, ctx: &mut Self::Context) {
+        self.input(Input::Weights(stored), ctx);
     }
 }
 

@@ -14,7 +14,6 @@ use futures_util::future::Abortable;
 use meshwork_protocol::dispatch::executor::Serial;
 use meshwork_protocol::durable::bounds::CACHED_IDLE;
 use meshwork_protocol::durable::{Cache, Decoded, TurnOutcome};
-use meshwork_protocol::fair::TenantOptionsMap;
 
 use super::messages::{InspectRecord, NewTurn, RunTurns, TurnsRan};
 use super::turn_runner::TurnRunner;
@@ -26,6 +25,7 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
+use crate::runtime::weights::TenantWeights;
 
 /// The dependencies and settings of an [`ActorShard`].
 pub struct Setup {
@@ -38,7 +38,7 @@ pub struct Setup {
     /// Lets other threads detect that a handler blocks this thread.
     pub polling: Arc<Polling>,
     /// The weights of tenants.
-    pub tenants: Arc<TenantOptionsMap>,
+    pub weights: Arc<TenantWeights>,
     /// Runs the handlers.
     pub runner: TurnRunner,
 }
@@ -61,7 +61,7 @@ struct Shared {
 impl ActorShard {
     /// Creates a shard on the current arbiter. The shard reports to `host`.
     pub fn new(setup: Setup, host: Recipient<TurnsRan>) -> Self {
-        let executor = executor_for(setup.tenants.clone(), &setup.metrics);
+        let executor = executor_for(setup.weights.clone(), &setup.metrics);
         let (actors, (unreported, long_polls)) =
             (Cache::new(setup.shards).into(), Default::default());
         Self { executor, shared: Rc::new(Shared { setup, actors, host, unreported, long_polls }) }

@@ -15,7 +15,6 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture, Shared};
 use meshwork_protocol::dispatch::bounds::LONG_POLL;
 use meshwork_protocol::dispatch::executor::Serial;
-use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec};
@@ -31,6 +30,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
+use crate::runtime::weights::TenantWeights;
 use crate::runtime::work::WORK;
 
 /// The handler that an arbiter is polling, and when the poll began. The arbiter writes this around
@@ -111,9 +111,9 @@ pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Durat
 }
 
 /// Starts the executor that shares the current thread among the handlers of tenants.
-pub(crate) fn executor_for(tenants: Arc<TenantOptionsMap>, metrics: &Metrics) -> FairExecutor {
+pub(crate) fn executor_for(weights: Arc<TenantWeights>, metrics: &Metrics) -> FairExecutor {
     let options = ExecutorOptions {
-        weight: Rc::new(move |tenant| tenants.of(tenant).share()),
+        weight: Rc::new(move |tenant| weights.of(tenant)),
         // No bound is needed here: the node's slots for jobs and for actor turns already limit the
         // number of futures.
         tenant_max: usize::MAX,

@@ -12,7 +12,8 @@
 //! - [`NudgeNodes`] and [`ShedMessages`] from the host of actors;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
 //! - [`Nudged`] and [`Surveyed`] from the gossip socket;
-//! - [`Nudged`], [`PushSorted`], [`ClearDeque`], [`AuditClaims`] and [`LinksChanged`] from the lease keeper;
+//! - [`Nudged`], [`PushSorted`], [`ClearDeque`], [`AuditClaims`], [`LinksChanged`] and
+//!   [`WeightsChanged`] from the lease keeper;
 //! - [`MembershipChanged`] from the membership store, and notifications from the database;
 //! - [`ReadDepths`], [`ReadUnserved`], [`ReadQuarantined`], [`ReadExclusions`] and [`CloseDeque`]
 //!   from the node.
@@ -64,7 +65,7 @@ pub use self::requests::StoreRecipients;
 use crate::jobs::messages::{
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, HostEvents, JobEvent,
     LowWater, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
-    ReleasePermits, Reports, RequestFailed, Run, Settle, ShedMessages, Surrender,
+    ReleasePermits, Reports, RequestFailed, Run, Settle, ShedMessages, Surrender, WeightsChanged,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -610,6 +611,14 @@ impl Handler<LinksChanged> for DequeOwner {
         let (now, members) = (self.driver.now(), self.members());
         self.driver.machine_mut().handle(now, members);
         self.dispatch(ctx);
+    }
+}
+
+impl Handler<WeightsChanged> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, WeightsChanged(stored): WeightsChanged, ctx: &mut Self::Context) {
+        self.input(Input::Weights(stored), ctx);
     }
 }
 

@@ -9,7 +9,8 @@
 //!
 //! It sends:
 //!
-//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt`, `Release`, `Finish` and `Register` to the store;
+//! - `Renew`, `Leases`, `Reap`, `ClaimsOf`, `Readopt`, `Release`, `Finish`, `Register` and
+//!   `ListWeights` to the store;
 //! - [`AuditClaims`] and [`PushSorted`] to the deque owner;
 //! - [`JobEvent`] to the result collector;
 //! - [`Nudged`] to the deque owner, and nudges to peers, when it has requeued jobs;
@@ -18,6 +19,7 @@
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
+//! - [`WeightsChanged`] to the deque owner and the host of actors;
 //! - when the lease is lost, [`CancelAll`] to the executor and the host of actors, [`ClearDeque`]
 //!   to the deque owner and [`ForgetSteals`] to the stealer;
 //! - when a new generation is registered, [`GenerationChanged`] to the membership store.
@@ -35,6 +37,7 @@ use meshwork_protocol::dispatch::deque::JobSource;
 use meshwork_protocol::dispatch::lease::{Effect, Input, LeaseHolder};
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::weights::{ListWeights, StoredWeights};
 use meshwork_protocol::store::{
     ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Reaped, Register, Release, Renew,
     StoreError,
@@ -44,7 +47,7 @@ use meshwork_protocol::wire::datagram::DatagramBody;
 
 use crate::jobs::messages::{
     AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
-    PushSorted, RequestFailed,
+    PushSorted, RequestFailed, WeightsChanged,
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{
@@ -57,12 +60,18 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::process::have_handlers_ended;
+use crate::runtime::weights::TenantWeights;
 use crate::store::messages::StoreRecipient;
 
 /// The reply to one of the lease keeper's requests.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct LeaseInput(Input);
+
+/// A renewal has reported a version of the stored weights that the node does not have.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct WeightsOutdated(u64);
 
 /// The recipients of the lease keeper's messages.
 pub struct Recipients {
@@ -94,6 +103,8 @@ pub struct Recipients {
     pub nudged: Recipient<Nudged>,
     /// `RingKeeper` and `DequeOwner`.
     pub links: [Recipient<LinksChanged>; 2],
+    /// `DequeOwner` and `ActorHost`.
+    pub weights: [Recipient<WeightsChanged>; 2],
     /// Other nodes.
     pub hints: Hints,
 }
@@ -116,6 +127,8 @@ pub struct StoreRecipients {
     pub release: StoreRecipient<Release>,
     /// Registers the next generation.
     pub register: StoreRecipient<Register>,
+    /// Lists the stored weights of tenants.
+    pub list_weights: StoreRecipient<ListWeights>,
 }
 
 /// The dependencies of a lease keeper.
@@ -127,6 +140,8 @@ pub struct Setup {
     /// The node's load. The lease keeper reads it to learn whether the node has held jobs since the
     /// last check.
     pub load: Arc<LoadCell>,
+    /// The weights of tenants.
+    pub weights: Arc<TenantWeights>,
 }
 
 /// The actor that renews this node's lease and reaps expired leases.
@@ -275,9 +290,15 @@ impl Carrier for LeaseKeeper {
                 self.setup.metrics.unanswered().get_or_insert_with(std::time::Instant::now);
                 let renew = store.renew.call(Renew { owner: self.owner(generation) });
                 let notices = self.recipients.notices.clone();
+                let (me, known) = (ctx.address(), self.setup.weights.version());
                 Self::forward_reply(ctx, renew, move |answer| {
-                    if answer.as_ref().is_ok_and(|renewal| renewal.is_drain_requested) {
-                        notices.do_send(NodeNotice::DrainRequested);
+                    if let Ok(renewal) = &answer {
+                        if renewal.is_drain_requested {
+                            notices.do_send(NodeNotice::DrainRequested);
+                        }
+                        if renewal.weights_version != known {
+                            me.do_send(WeightsOutdated(renewal.weights_version));
+                        }
                     }
                     let answer = answer.map(|renewal| renewal.cancelled);
                     Input::Renewed { generation, sent_at, answer }
@@ -469,6 +490,22 @@ impl Handler<MembershipChanged> for LeaseKeeper {
 
     fn handle(&mut self, MembershipChanged(event): MembershipChanged, ctx: &mut Self::Context) {
         self.input(Input::Member(event.member.id, event.member.state), ctx);
+    }
+}
+
+impl Handler<WeightsOutdated> for LeaseKeeper {
+    type Result = ();
+
+    fn handle(&mut self, WeightsOutdated(version): WeightsOutdated, _: &mut Self::Context) {
+        let list = self.recipients.store.list_weights.call(ListWeights::ALL);
+        let (weights, recipients) = (self.setup.weights.clone(), self.recipients.weights.clone());
+        spawn(async move {
+            // After a failure, the next renewal reports the version again.
+            let Ok(listed) = list.await else { return };
+            let stored = StoredWeights::new(version, listed);
+            recipients.iter().for_each(|it| it.do_send(WeightsChanged(stored.clone())));
+            weights.set(stored);
+        });
     }
 }
 

@@ -24,6 +24,7 @@ use meshwork_protocol::job::obstacle::Exclusion;
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::member::load::Load;
+use meshwork_protocol::store::weights::StoredWeights;
 use meshwork_protocol::store::{StoreResult, UnservedHandler};
 use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_protocol::wire::stream::Offer;
@@ -111,6 +112,11 @@ pub struct Settle {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ClearDeque;
+
+/// The stored weights of tenants have changed.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct WeightsChanged(pub StoredWeights);
 
 /// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may have
 /// been lost, so `LeaseKeeper` renews it early and does not skip the next audit.

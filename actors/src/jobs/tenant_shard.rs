@@ -18,7 +18,6 @@ use actix::prelude::*;
 use futures_util::FutureExt as _;
 use futures_util::future::{Abortable, LocalBoxFuture};
 use meshwork_protocol::dispatch::executor::{Input, Serial};
-use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::flow::failed_step::FailedStep;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
@@ -40,6 +39,7 @@ use crate::runtime::start::node_actor;
 use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
+use crate::runtime::weights::TenantWeights;
 
 /// The dependencies and settings of a shard.
 pub struct Setup {
@@ -56,7 +56,7 @@ pub struct Setup {
     /// The hooks that are called around each attempt.
     pub hooks: Hooks,
     /// The weights of tenants.
-    pub tenants: Arc<TenantOptionsMap>,
+    pub weights: Arc<TenantWeights>,
     /// Time that a handler has to return once its job is cancelled.
     pub cancel_grace: Duration,
 }
@@ -78,7 +78,7 @@ impl TenantShard {
     /// Creates an idle shard on the current arbiter. It reports to `TenantExecutor` through
     /// `answered`.
     pub fn new(setup: Setup, answered: Recipient<Answered>) -> Self {
-        let executor = executor_for(setup.tenants.clone(), &setup.metrics);
+        let executor = executor_for(setup.weights.clone(), &setup.metrics);
         let answers = InputBatcher { to: Rc::new(answered), pending: Rc::default() };
         let attempts = Rc::new(Attempts { setup, answers, warnings: Throttle::default() });
         Self { executor, attempts }

@@ -17,4 +17,5 @@ pub mod task;
 pub mod tenant_metrics;
 pub mod throttle;
 pub mod traces;
+pub mod weights;
 pub mod work;

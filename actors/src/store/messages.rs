@@ -52,6 +52,7 @@ use meshwork_protocol::store::nodes::reports::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
+use meshwork_protocol::store::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListLimits, ListQueues, Lookup, NextDue,
@@ -416,6 +417,8 @@ store_handle! {
     list_limits: ListLimits,
     pause_gate: PauseGate,
     list_pauses: ListPauses,
+    set_weight: SetWeight,
+    list_weights: ListWeights,
 }
 
 impl Deref for StoreHandle {

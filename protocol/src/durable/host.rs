@@ -583,6 +583,7 @@ impl Machine for Host {
             }
             Input::Claimed(job) => self.claimed(job),
             Input::Cancelled(claims) => self.cancel(&claims),
+            Input::Weights(stored) => self.intake.stored_weights = stored,
             Input::Time(unix_ms) => self.unix_ms = unix_ms,
             Input::Generation(generation) if generation == self.owner.generation => {}
             Input::Generation(generation) => {

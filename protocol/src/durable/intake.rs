@@ -20,6 +20,7 @@ use crate::job::ClaimedJob;
 use crate::job::queue::HandlerQueue;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::jobs::claims::is_heavy;
+use crate::store::weights::StoredWeights;
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -44,6 +45,7 @@ pub(super) struct Intake {
     /// The handlers of ordinary jobs.
     pub(super) others: BTreeSet<HandlerName>,
     weights: Arc<TenantOptionsMap>,
+    pub(super) stored_weights: StoredWeights,
     claim_loop: ClaimLoop,
     /// The claim in flight. Its `need` is its size.
     claim: Option<SentClaim>,
@@ -73,6 +75,7 @@ impl Intake {
         Self {
             others,
             weights,
+            stored_weights: StoredWeights::default(),
             claim_loop: ClaimLoop::new(node, polling, wait),
             claim: None,
             skipped: None,
@@ -148,6 +151,7 @@ impl Intake {
         self.skipped = (except != ClaimFilter::default()).then(|| except.clone());
         except.handlers.extend(self.others.iter().cloned());
         except.options = self.weights.clone();
+        except.stored_weights = self.stored_weights.clone();
         except.is_for_messages = true;
         let skips_lanes = !except.handlers.is_empty();
         self.claim_loop.constrain(now, (&mesh.router, &mesh.roles), &mut except, max, skips_lanes);

@@ -22,6 +22,7 @@ use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::job::queue::{HandlerQueue, QueueSet};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::store::weights::StoredWeights;
 use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
 
@@ -74,6 +75,8 @@ pub struct ClaimFilter {
     pub chunked: BTreeSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<TenantOptionsMap>,
+    /// The weights that override those in `options`. A store may read its own rows instead.
+    pub stored_weights: StoredWeights,
 }
 
 /// How far a claim has come. Under mesh-wide limits, a claim selects jobs several times.
@@ -108,7 +111,7 @@ impl ClaimFilter {
 
     /// Returns the number of jobs that the tenant gets per round.
     pub fn weight(&self, tenant: &Tenant) -> usize {
-        self.options.of(tenant).share().max(1) as usize
+        self.stored_weights.of(tenant, &self.options).max(1) as usize
     }
 }
 
@@ -144,6 +147,7 @@ impl NodeGate {
 pub struct NodeGates {
     sharing: Sharing,
     options: Arc<TenantOptionsMap>,
+    stored_weights: StoredWeights,
     table: GateTable,
     /// The tenants that are deferred in favour of others. Each value is the highest priority among
     /// the tenant's jobs that may be waiting in the store.
@@ -171,12 +175,18 @@ impl NodeGates {
 
     /// Returns the tenant's weight.
     pub fn weight(&self, tenant: &Tenant) -> u32 {
-        self.sharing.tenants.of(tenant).share()
+        self.stored_weights.of(tenant, &self.sharing.tenants)
+    }
+
+    /// Replaces the weights that override the node's settings.
+    pub fn set_weights(&mut self, stored: StoredWeights) {
+        self.stored_weights = stored;
     }
 
     /// Returns a claim filter in which only the tenants' weights are set.
     pub fn weights(&self) -> ClaimFilter {
-        ClaimFilter { options: self.options.clone(), ..ClaimFilter::default() }
+        let (options, stored_weights) = (self.options.clone(), self.stored_weights.clone());
+        ClaimFilter { options, stored_weights, ..ClaimFilter::default() }
     }
 
     /// Returns the limits of a gate.

@@ -279,6 +279,7 @@ impl Shares {
         let (reached, entry_cost) = (self.reached, self.entry_cost.unwrap_or(UNMEASURED));
         let unused = self.unused;
         self.update(tenant, |account| {
+            account.weight = weight;
             if !account.is_queued && account.stored.is_none() {
                 let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
                 account.position = account.position.max(reached + account.scaled(cost));

@@ -28,6 +28,7 @@ mod model;
 pub mod nodes;
 pub mod request;
 pub mod restore;
+pub mod weights;
 
 pub use self::clock::StoreTime;
 pub use self::error::{StoreError, StoreResult};
@@ -74,3 +75,4 @@ pub use self::nodes::reports::{
     WriteReport,
 };
 pub use self::request::Request;
+pub use self::weights::{ListWeights, SetWeight};

@@ -14,8 +14,8 @@ use crate::cli::{database, output};
 #[command(
     about = "Delete all jobs, actors and schedules of a tenant",
     long_about = "Deletes a tenant's jobs with their steps and output, its actors and timers, its \
-                  schedules, its mesh-wide limit and its pause. Unfinished jobs are cancelled, and no \
-                  compensation runs. This cannot be undone.\n\n\
+                  schedules, its mesh-wide limit, its weight and its pause. Unfinished jobs are \
+                  cancelled, and no compensation runs. This cannot be undone.\n\n\
                   The command ends when nothing is left. If it is interrupted, a node continues.",
     after_help = "Examples:\n  meshwork erase --db jobs.db --tenant acme"
 )]

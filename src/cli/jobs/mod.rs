@@ -30,3 +30,4 @@ pub(crate) mod singletons;
 mod spec;
 mod tree;
 pub(crate) mod update;
+pub(crate) mod weights;

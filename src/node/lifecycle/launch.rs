@@ -21,6 +21,7 @@ use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
+use meshwork_actors::runtime::weights::TenantWeights;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres-no-provider")]
@@ -180,9 +181,10 @@ pub(crate) async fn start_actors(
     let process = process::of_node(false);
     #[cfg(target_os = "linux")]
     let passes = join_passes(&config, &mut program)?;
-    let (metrics, tenants) = (Arc::<Metrics>::default(), Arc::new(checked.tenants.clone()));
+    let metrics = Arc::<Metrics>::default();
+    let weights = Arc::new(TenantWeights::new(checked.tenants.clone()));
     let pool = BlockingPool::new(config.blocking_threads, metrics.tenants.clone());
-    let threads = Threads { pool, tenants: tenants.clone() };
+    let threads = Threads { pool, weights: weights.clone() };
     let blocking = std::mem::take(&mut program.blocking).into_iter();
     let blocking = program.handlers.add_blocking(blocking.map(|it| it(threads.clone())))?;
     #[cfg(feature = "postgres-no-provider")]
@@ -202,7 +204,7 @@ pub(crate) async fn start_actors(
         program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
     let sharing = Sharing {
-        tenants: (*tenants).clone(),
+        tenants: checked.tenants.clone(),
         handlers: limits,
         queues: checked.queue_slots.clone(),
         blocking: blocking.iter().filter_map(|name| name.parse().ok()).collect(),
@@ -368,7 +370,7 @@ pub(crate) async fn start_actors(
             registered: all.clone(),
             run_by_test: if program.is_under_test { all.clone() } else { HandlerSet::default() },
             extensions: extensions.clone(),
-            tenants,
+            weights,
             cancel_grace: config.cancel_grace,
             notices,
             unready,

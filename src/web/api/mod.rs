@@ -24,5 +24,6 @@ mod schedules;
 mod search;
 mod tenants;
 mod timeline;
+mod weights;
 
 pub(super) use self::routes::scope;

@@ -16,7 +16,7 @@ use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use super::{
     actors, changes, controls, dashboard, detail, enqueue, events, flows, outcome, overview,
-    retention, schedules, search, tenants,
+    retention, schedules, search, tenants, weights,
 };
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
@@ -96,6 +96,9 @@ const ROUTES: &[Route] = routes! {
     PUT "/retention" body BODY_BYTES_MAX => retention::set,
     DELETE "/retention" [&["selector"]] => retention::remove,
     POST "/tenants/{name}/erase" => tenants::erase,
+    GET "/weights" [&["after"]] => weights::list,
+    PUT "/tenants/{name}/weight" body BODY_BYTES_MAX => weights::set,
+    DELETE "/tenants/{name}/weight" => weights::remove,
     GET "/erasures" => tenants::erasures,
     GET "/schedules" => schedules::list,
     POST "/schedules/{name}/pause" => schedules::pause,

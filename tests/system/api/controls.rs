@@ -72,6 +72,19 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
     }
     assert_eq!(api.outcome(&job).await["status"], "succeeded");
 
+    for bad in ["{}", r#"{"weight": 0}"#, r#"{"weight": 1001}"#] {
+        assert_eq!(api.expect(400, "PUT /tenants/acme/weight", bad).await["field"], "weight");
+    }
+    for n in 0..=100 {
+        api.expect(200, &format!("PUT /tenants/t{n:03}/weight"), r#"{"weight": 3}"#).await;
+    }
+    assert_eq!(api.ok("GET /weights").await["next"], "t099");
+    let last = json!({ "weights": [{ "tenant": "t100", "weight": 3 }], "next": null });
+    assert_eq!(api.ok("GET /weights?after=t099").await, last);
+    for status in [200, 404] {
+        api.expect(status, "DELETE /tenants/t100/weight", "").await;
+    }
+
     for (age_ms, status) in [(json!(59_999), 400), (json!(60_000), 200), (json!(null), 200)] {
         let rule = json!({ "selector": "dead:queue:audit", "age_ms": age_ms });
         api.expect(status, "PUT /retention", &rule.to_string()).await;

@@ -77,6 +77,25 @@ async fn tenant_is_paused_and_resumed() {
 }
 
 #[test_macros::actix]
+async fn weight_is_set_and_removed() {
+    let mesh = node("a").start().await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.view("limits").await;
+    tab.shows("#weight-list", "No stored weights").await;
+    tab.press("#weight-list .bar button").await;
+    tab.value("$('dialog [name=tenant]').value = 'acme'").await;
+    tab.write("dialog [name=weight]", "3").await;
+    tab.shows("#weight-list", "acme3").await;
+    assert_eq!(mesh.tenant_weights().await.unwrap()[0].weight, 3);
+
+    tab.press("[aria-label='Remove weight of acme']").await;
+    tab.confirm("Remove the weight of acme?").await;
+    tab.shows("#weight-list", "No stored weights").await;
+    assert_eq!(mesh.tenant_weights().await.unwrap(), []);
+    tab.close().await;
+}
+
+#[test_macros::actix]
 async fn schedules_are_triggered_paused_and_resumed() {
     let mesh = node("a").start().await.unwrap();
     let leap_days = Schedule::cron("0 0 29 2 *").unwrap();

@@ -67,6 +67,8 @@ const OTHER_ROWS: &str = "
     INSERT INTO meshwork.parcels VALUES ('a', 1, 'b', 0, 'x');
     INSERT INTO meshwork.subscribers VALUES ('a', 0);
     INSERT INTO meshwork.limit_buckets VALUES (0, 'copied', 1, 1);
+    INSERT INTO meshwork.tenant_weights VALUES ('copied', 2);
+    UPDATE meshwork.store SET weights_version = 1;
     INSERT INTO meshwork.limit_pauses VALUES (0, 'copied', 9223372036854775806);
     INSERT INTO meshwork.limit_wakes (lane, key) VALUES (1, 'copied');
     INSERT INTO meshwork.node_reports VALUES (1, 0, 0, '{}');

@@ -47,6 +47,7 @@ mod solo;
 mod stamps;
 mod task;
 mod vacuum;
+mod weights;
 mod worker;
 
 use std::fmt;
@@ -98,6 +99,7 @@ use meshwork_protocol::store::nodes::reports::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
+use meshwork_protocol::store::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListQueues, Lookup, NextDue,
@@ -426,7 +428,7 @@ tasks! {
     Jobs, Write: Route, NoteProgress, Retire;
     // On the bulk connection, these actions could wait behind an import or a slow listing.
     Jobs, Write: Cancel, SetPaused, SetLimit;
-    Jobs, Write: PauseGate, ListPauses;
+    Jobs, Write: PauseGate, ListPauses, SetWeight, ListWeights;
     // On the jobs connection, writing a node's report neither delays a lease renewal nor keeps the
     // bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;

@@ -28,6 +28,7 @@ mod operation;
 #[cfg(test)]
 mod plans;
 mod schema;
+mod weights;
 mod write_lock;
 
 use std::fmt;

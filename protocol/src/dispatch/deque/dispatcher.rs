@@ -581,6 +581,7 @@ impl Machine for Dispatcher {
                 self.nudge(now, node, nudge);
             }
             Input::Notice(notice) => self.claim_loop.poller.notice(now, notice, &self.roles),
+            Input::Weights(stored) => self.deque.set_weights(stored),
             Input::Claimed(answer) => self.claimed(now, answer),
             Input::DueChecked(Some(upcoming)) => self.due_checked(now, &upcoming),
             // The next poll will find any due jobs.

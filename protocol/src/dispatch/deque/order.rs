@@ -51,6 +51,7 @@ use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
 use crate::store::bounds::CLAIM_BYTES_MAX;
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
+use crate::store::weights::StoredWeights;
 use crate::time::Instant;
 
 /// The time that is added to a job's age if other jobs are waiting for its permit. This also bounds
@@ -332,6 +333,11 @@ impl Deque {
     /// Returns the per-node limits.
     pub fn gates(&self) -> &NodeGates {
         &self.gates
+    }
+
+    /// Replaces the stored weights. A tenant is charged by its new weight from its next job on.
+    pub fn set_weights(&mut self, stored: StoredWeights) {
+        self.gates.set_weights(stored);
     }
 
     /// Notes that a job has left the executor. `ran` is how long the job held a slot, or `None` if

@@ -13,6 +13,7 @@ use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
+use crate::store::weights::StoredWeights;
 use crate::store::{
     ClaimDue, Finish, Insert, Inserted, JobRow, Lookup, NextDue, Release, Start, StoreError,
     StoreResult, Upcoming,
@@ -51,6 +52,8 @@ pub enum Input {
     Cancelled(Vec<Claim>),
     /// The wall-clock time, in milliseconds since the Unix epoch.
     Time(u64),
+    /// The stored weights of tenants have changed.
+    Weights(StoredWeights),
     /// The node has a lease of this generation.
     Generation(Generation),
     /// The lease has ended. No turn runs before the next generation.

@@ -17,6 +17,7 @@ use crate::sim::jobs::{
 };
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
+use crate::store::weights::StoredWeights;
 use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
 use crate::wire::nudge::Nudge;
 
@@ -80,6 +81,12 @@ impl World {
             NodePart::Outside,
             Message::Deque(ToDeque::Input(deque::Input::Notice(notice))),
         );
+    }
+
+    /// Gives a host the stored weights of tenants, as its lease keeper does after a renewal.
+    pub fn set_weights(&mut self, host: HostIx, weights: StoredWeights) {
+        let input = ToDeque::Input(deque::Input::Weights(weights));
+        self.post_to_part(host, NodePart::Outside, Message::Deque(input));
     }
 
     /// Makes every running host submit the same job, as nodes without stored schedules do at a

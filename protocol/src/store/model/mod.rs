@@ -12,6 +12,7 @@ mod nodes;
 #[cfg(feature = "sim")]
 mod simulated;
 mod tables;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -31,7 +32,9 @@ use super::jobs::queues::HandlerQueue;
 use super::nodes::leases::LeaseRow;
 use super::nodes::recovery::{Charges, CrashRule, LeaseEnd, Strikes};
 use super::request::Request;
-use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
+use crate::id::{
+    FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId, Tenant,
+};
 use crate::job::defaults::HandlerDefaults;
 use crate::job::handlers::{HandlerSet, HandlersDigest};
 use crate::job::{Claim, JobSpec, JobState};
@@ -92,6 +95,10 @@ pub struct JobTable {
     starts: u64,
     /// The wall-clock time at which each paused queue was paused.
     paused: BTreeMap<QueueName, u64>,
+    /// Sorted by key.
+    weights: IndexMap<Tenant, u32>,
+    /// The number of changes to `weights`.
+    weights_version: u64,
     /// The queued jobs, by affinity and lane.
     due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
     /// The queued jobs, by lane.

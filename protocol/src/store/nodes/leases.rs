@@ -109,6 +109,8 @@ pub struct Renewal {
     pub cancelled: Vec<Claim>,
     /// Whether [`RequestDrain`](crate::store::RequestDrain) has marked the lease.
     pub is_drain_requested: bool,
+    /// The number of changes to the [stored weights](crate::store::weights).
+    pub weights_version: u64,
 }
 
 /// Lists all leases that are not reaped, sorted by node.

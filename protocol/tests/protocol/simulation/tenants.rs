@@ -9,6 +9,7 @@ use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };
 use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World};
+use meshwork_protocol::store::weights::{StoredWeights, TenantWeight};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, small, swim};
@@ -149,6 +150,28 @@ fn slot_time_is_shared_by_weight() {
     assert_shared(NODE, 4_000, &[("long", 1, 200), ("short", 3, 20)]);
     assert_shared(OUTSIDE, 4_000, &[("long", 3, 200), ("short", 1, 20)]);
     assert_shared(NODE, 24_000, &[("a", 1, 900), ("b", 2, 400), ("c", 1, 100), ("d", 4, 300)]);
+}
+
+#[test]
+fn shares_follow_a_weight_that_changes_under_a_backlog() {
+    for (is_gated, slots) in [(false, SLOTS), (true, 2)] {
+        let configured = with_options([("a", TenantOptions::new().weight(3))]);
+        let mut world = mesh(1, if is_gated { with_two_permits(true, 3) } else { configured });
+        flood(&mut world, OUTSIDE, "a", 100, 150 * slots as u64);
+        flood(&mut world, OUTSIDE, "b", 100, 150 * slots as u64);
+        for (stored, expected) in
+            [(None, 0.75), (Some(("b", 9)), 0.25), (Some(("a", 1)), 0.5), (None, 0.75)]
+        {
+            let stored =
+                stored.map(|(name, weight)| TenantWeight::new(name.parse().unwrap(), weight));
+            world.set_weights(NODE, StoredWeights::new(1, stored.into_iter().collect()));
+            world.run_for(ms(1_500));
+            let from = world.now();
+            world.run_for(ms(4_000));
+            let [a, b] = ["a", "b"].map(|tenant| used(&world, tenant, from, world.now()));
+            assert!((a / (a + b) / expected - 1.0).abs() <= 0.1, "{slots}, {expected}: {a}, {b}");
+        }
+    }
 }
 
 /// Returns settings that let two jobs run at once, by a cap on their queue or a limit on their

@@ -1,4 +1,4 @@
-// The view of mesh-wide limits and pauses.
+// The view of mesh-wide limits, pauses and weights.
 
 import { addLimit, addPause, editLimit, endPause, period, removeLimit } from "./limit-form.js";
 import { Card, loaded } from "./parts.js";
@@ -8,6 +8,7 @@ import { href } from "./route.js";
 import { useIsOperator } from "./session.js";
 import { table } from "./table.js";
 import { span, whole } from "./text.js";
+import { Weights } from "./weights.js";
 
 /** @import { Limit, Pause } from "./model.js" */
 /** @import { Resource } from "./resource.js" */
@@ -92,5 +93,6 @@ export function LimitsView({ route: { params } }) {
       rows: listed.data.pauses,
       key: (it) => `${it.scope} ${it.name}`,
       empty: "No tenant or limit key is paused.",
-    })));
+    })),
+    h(Weights, { after: params.after }));
 }

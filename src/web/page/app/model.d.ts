@@ -28,6 +28,7 @@ export type Queue = Schemas["Queue"];
 export type RelatedJob = Schemas["RelatedJob"];
 export type Schedule = Schemas["Schedule"];
 export type Session = Schemas["Session"];
+export type TenantWeight = Schemas["TenantWeight"];
 export type Singleton = Schemas["Singleton"];
 export type Status = Schemas["Status"];
 export type Wait = Schemas["Wait"];

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cli::jobs::{database_at, lines, run, run_ok};
 
-/// Sets, lists and removes limits and pauses. The flags `db` select a new database.
+/// Sets, lists and removes limits, pauses and weights. The flags `db` select a new database.
 pub fn manage_limits(db: &[&str]) {
     let temp = database_at(db);
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();
@@ -59,6 +59,8 @@ pub fn manage_limits(db: &[&str]) {
         ("limits set a --burst 2", 2, "a burst needs a rate"),
         ("limits set a", 2, "--concurrency"),
         ("limits remove partner/acme", 1, "there is no limit of key partner/acme"),
+        ("weights set acme 0", 2, "0 is not in 1..=1000"),
+        ("weights remove acme", 1, "tenant acme has no stored weight"),
         ("pause --limit partner/*", 2, "use one exact name"),
         ("pause --tenant acme --for 366d", 2, "must be at most 365 days"),
         ("pause mail --for 1m", 2, "cannot be used with"),
@@ -87,6 +89,12 @@ pub fn manage_limits(db: &[&str]) {
     let wait = json!({ "kind": "pause", "scope": "key", "name": "unmatched" });
     assert_eq!(jobs.iter().filter(|job| job["waits_for"][0] == wait).count(), 1, "{jobs:?}");
     assert_eq!(tell("resume --limit unmatched"), "key unmatched is resumed\n");
+    assert_eq!(tell("weights set acme 3"), "tenant acme has the weight 3\n");
+    assert_eq!(tell("weights set acme 3"), "tenant acme has the weight 3 (no change)\n");
+    tell("weights set globex 2");
+    assert_eq!(tell("weights remove globex"), "tenant globex has no stored weight\n");
+    assert_eq!(lines(&tell("weights --json")), [json!({ "tenant": "acme", "weight": 3 })]);
     tell("erase --tenant acme");
+    assert_eq!(tell("weights --json"), "");
     assert_eq!(lines(&tell("limits --json")).len(), 2);
 }

@@ -365,6 +365,9 @@ pub(super) struct ClaimRow<'a> {
     weight: u32,
     #[serde(skip_serializing_if = "IndexMap::is_empty")]
     weights: IndexMap<&'a str, u32>,
+    /// Whether the server has to look for a stored weight first.
+    #[serde(skip_serializing_if = "Not::not")]
+    has_stored_weights: bool,
     /// The handlers whose jobs are skipped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     handlers: Vec<&'a str>,
@@ -459,6 +462,7 @@ impl<'a> ClaimRow<'a> {
             rounds: IndexMap::new(),
             weight,
             weights: weights.filter(|(_, of_tenant)| *of_tenant != weight).collect(),
+            has_stored_weights: !except.stored_weights.is_empty(),
             handlers: except.handlers.iter().map(HandlerName::as_str).collect(),
             queues: except.queues.iter().map(|queue| queue_name(queue.as_ref())).collect(),
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),

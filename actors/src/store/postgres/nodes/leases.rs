@@ -216,7 +216,8 @@ async fn renew(
             token: FencingToken(token.unsigned_abs()),
         };
         let cancelled = ids.zip(tokens).map(claim).collect();
-        let renewal = Renewal { cancelled, is_drain_requested: row.try_get(5)? };
+        let weights_version = row.try_get::<_, i64>(6)?.unsigned_abs();
+        let renewal = Renewal { cancelled, is_drain_requested: row.try_get(5)?, weights_version };
         Ok((renewals, renewal, row.try_get(4)?))
     };
     let mut tries = RetryState::new(AccessMode::Idempotent, deadline);

@@ -43,6 +43,8 @@ CREATE TABLE meshwork.store (
     limit_scopes integer NOT NULL DEFAULT 0,
     -- Counts the changes to `limits`, and the pauses that were ended early. It is 0 if there was never a rule or pause.
     limits_version bigint NOT NULL DEFAULT 0,
+    -- Counts the changes to `tenant_weights`.
+    weights_version bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (id)
 );
 
@@ -577,6 +579,12 @@ CREATE INDEX limit_prefixes ON meshwork.limits (scope, left(pattern, -1)) WHERE 
 -- Recomputes `store.limit_scopes` without reading every rule.
 CREATE INDEX limit_kinds ON meshwork.limits (scope, (rate IS NOT NULL))
     WHERE concurrency IS NOT NULL OR rate IS NOT NULL;
+
+-- The weights that override those in the nodes' settings.
+CREATE TABLE meshwork.tenant_weights (
+    tenant text COLLATE "C" PRIMARY KEY,
+    weight integer NOT NULL CHECK (weight BETWEEN 1 AND 1000)
+);
 
 -- The paused limit keys and tenants. Claims delete the rows of pauses that have ended.
 CREATE TABLE meshwork.limit_pauses (

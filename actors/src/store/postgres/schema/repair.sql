@@ -31,6 +31,7 @@ BEGIN
         -- Such tables are a copy, so this row matches no `xmin`.
         INSERT INTO meshwork.provenance (written_by) VALUES (-1);
         PERFORM meshwork.note_pauses(false) WHERE EXISTS (SELECT FROM meshwork.limit_pauses);
+        UPDATE meshwork.store SET weights_version = 1 WHERE EXISTS (SELECT FROM meshwork.tenant_weights);
     END IF;
     IF found >= 5 THEN
         UPDATE meshwork.store SET oldest = CASE found WHEN 5 THEN 4 ELSE found END;

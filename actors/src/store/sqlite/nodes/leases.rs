@@ -110,15 +110,16 @@ impl Operation for Renew {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
-        let renewed: Option<(i64, bool)> = tx
+        let renewed: Option<(i64, bool, i64)> = tx
             .connection
             .prepare_cached(
                 "UPDATE nodes SET renewals = renewals + 1, renewed_ms = ?3
-                 WHERE id = ?1 AND generation = ?2 AND reaped = 0 RETURNING seq, must_drain",
+                 WHERE id = ?1 AND generation = ?2 AND reaped = 0
+                 RETURNING seq, must_drain, (SELECT weights_version FROM store)",
             )?
             .query_row((name, generation, number(tx.now.unix_ms)), |row| row.try_into())
             .optional()?;
-        let Some((owner, is_drain_requested)) = renewed else {
+        let Some((owner, is_drain_requested, changes)) = renewed else {
             return Ok(Err(StoreError::LeaseLost(self.owner.clone())));
         };
         expire(tx)?;
@@ -129,7 +130,13 @@ impl Operation for Renew {
                 Ok(Claim { job: JobId::from_bytes(row.get(0)?), token })
             })?
             .collect::<Result<_, _>>()
-            .map(|cancelled| Ok(Renewal { cancelled, is_drain_requested }))
+            .map(|cancelled| {
+                Ok(Renewal {
+                    cancelled,
+                    is_drain_requested,
+                    weights_version: changes.unsigned_abs(),
+                })
+            })
     }
 }
 

@@ -30,7 +30,9 @@ CREATE TABLE store (
     -- Counts the stored readings. A decrease reveals that the file was overwritten with an older copy.
     readings INTEGER NOT NULL DEFAULT 0,
     -- Counts the changes to paused queues, handler sets and limits, which processes cache.
-    queues INTEGER NOT NULL DEFAULT 0
+    queues INTEGER NOT NULL DEFAULT 0,
+    -- Counts the changes to `meshwork_tenant_weights`.
+    weights_version INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
 -- =====================================================================================================================
@@ -526,6 +528,12 @@ CREATE TABLE limits (
     -- Whether the rule is a default from a node's builder, which never replaces a rule that was set at run time.
     is_default INTEGER NOT NULL,
     PRIMARY KEY (scope, pattern)
+) STRICT, WITHOUT ROWID;
+
+-- The weights that override those in the nodes' settings.
+CREATE TABLE meshwork_tenant_weights (
+    tenant TEXT NOT NULL PRIMARY KEY,
+    weight INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 
 -- The paused limit keys and tenants. Claims delete the rows of pauses that have ended.

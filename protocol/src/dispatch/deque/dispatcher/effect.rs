@@ -19,6 +19,7 @@ use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::member::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
+use crate::store::weights::StoredWeights;
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
@@ -161,6 +162,8 @@ pub enum Input {
     /// The lease is lost, so all claims are discarded. Reserved and acquired space is still
     /// released as usual.
     LeaseLost,
+    /// The stored weights of tenants have changed.
+    Weights(StoredWeights),
 }
 
 /// An action that the dispatcher requests from its driver.

@@ -27,6 +27,8 @@ use crate::job::{Claim, ClaimedJob, JobSpec, Permit};
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
 use crate::store::jobs::affinity::{Claimed, Rival};
+use crate::store::weights::{StoredWeights, TenantWeight};
+use crate::store::weights::{StoredWeights, TenantWeight};
 use crate::store::{ClaimDue, Inserted, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;
@@ -76,7 +78,7 @@ fn op() -> impl Strategy<Value = Op> {
         6 => (0usize..4, any::<u8>(), any::<bool>()).prop_map(|(n, left, hands)| Op::Credit(n, left, hands)),
         3 => (0u8..10, 0u8..3).prop_map(|(which, tenant)| Op::Report(which, tenant)),
         3 => (-1i16..3, prop_oneof![Just(0), 0u64..500]).prop_map(|(above, ms)| Op::Nudged(above, ms)),
-        5 => (0u8..11, any::<u8>()).prop_map(|(which, n)| Op::Other(which, n)),
+        5 => (0u8..12, any::<u8>()).prop_map(|(which, n)| Op::Other(which, n)),
         5 => (0u8..3, 0usize..6).prop_map(|(thief, max)| Op::Surrender(thief, max)),
         4 => (any::<usize>(), prop::bool::weighted(0.8), any::<u8>())
             .prop_map(|(offer, own, taken)| Op::Settle(offer, own, taken)),
@@ -158,6 +160,7 @@ fn kind(input: &Input) -> usize {
             ExecutorReport::Resumed(_) => 28,
         },
         Input::Unready(..) => 29,
+        Input::Weights(_) => 30,
     }
 }
 
@@ -359,6 +362,10 @@ impl Model {
             7 => Input::Unserved((n > 63).then(Vec::new)),
             8 => Input::PeerEnded(peer),
             9 => Input::Survey(peer, Survey::Request { scope, within_ms: 1_000 }),
+            10 => {
+                let weight = TenantWeight::new(tenant(n.into()), u32::from(n) + 1);
+                Input::Weights(StoredWeights::new(n.into(), vec![weight]))
+            }
             _ => Input::Survey(
                 peer,
                 Survey::Report { scope, tally: AttemptTally { succeeded: 50, failed: 0 } },
@@ -657,5 +664,5 @@ fn generated_operations_cover_every_kind_of_dispatcher_input() {
         model.step(op().new_tree(&mut runner).unwrap().current());
         model.follow();
     }
-    assert_eq!(model.sent, (0..=29).collect());
+    assert_eq!(model.sent, (0..=30).collect());
 }

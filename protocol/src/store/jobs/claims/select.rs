@@ -138,7 +138,11 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
 
     /// Begins an empty claim with a job of the lowest priority between `above` and the highest, whatever
     /// its affinity.
-    fn take_lower(&mut self, handlers: &[(D::Handler, i16)], mut above: Option<i16>) -> Result<(), D::Error> {
+    fn take_lower(
+        &mut self,
+        handlers: &[(D::Handler, i16)],
+        mut above: Option<i16>,
+    ) -> Result<(), D::Error> {
         let highest = handlers.iter().map(|(_, level)| *level).max();
         while self.taken.is_empty() {
             let mut lowest = Vec::with_capacity(handlers.len());

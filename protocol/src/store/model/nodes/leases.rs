@@ -78,7 +78,7 @@ impl Apply<Renew> for JobTable {
         let held = self.held.get(&m.owner.node).into_iter().flatten();
         let rows = held.filter_map(|seq| self.rows.get(seq)).filter(|row| row.is_cancelled);
         let cancelled = rows.map(|row| Claim { job: row.spec.id, token: row.token }).collect();
-        Ok(Renewal { cancelled, is_drain_requested })
+        Ok(Renewal { cancelled, is_drain_requested, weights_version: self.weights_version })
     }
 }
 

@@ -48,6 +48,7 @@ mod transfers;
 mod unwinding;
 mod update;
 mod waits;
+mod weights;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -409,6 +410,11 @@ cases! {
     waits {
         store_lists_every_reason_why_a_job_is_waiting,
         a_snoozed_job_is_scheduled_and_has_no_error,
+    }
+    weights {
+        renewal_reports_each_change_of_a_weight,
+        weights_are_listed_in_pages_by_name,
+        stored_weight_overrides_the_settings_in_a_claim,
     }
     pauses {
         pause_holds_back_only_its_own_jobs_and_ends_on_time,

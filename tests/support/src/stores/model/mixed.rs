@@ -224,6 +224,8 @@ fn record_step(ids: u64) -> BoxedStrategy<Step> {
             Step::SetLimit(SetLimit { target: LimitTarget::tenant("idle"), limit, is_default })
         }),
         1 => some_pause(vec![(LimitScope::Tenant, "idle")]),
+        1 => (select(vec!["x", "y"]), proptest::option::of(1_u32..3))
+            .prop_map(|(name, weight)| Step::SetWeight(SetWeight { tenant: name.parse().unwrap(), weight })),
     ]
     .boxed()
 }

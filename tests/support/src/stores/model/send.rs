@@ -186,6 +186,7 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
         }
         Step::SetPaused(m) => gives_nothing!(m),
         Step::SetLimit(m) => gives_nothing!(m),
+        Step::SetWeight(m) => gives_nothing!(m),
         Step::PauseGate(m) => gives_nothing!(m),
         Step::LeaseOf(m) => gives_nothing!(m),
         Step::Unserved(of, by) => {

@@ -49,6 +49,7 @@ pub(super) type Overview = (
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<Pause>,
+    Vec<weights::TenantWeight>,
     Vec<NodeStatus>,
 );
 
@@ -71,6 +72,7 @@ pub(super) async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overvie
         ask(&t.store, ListQueues).await.unwrap(),
         ask(&t.store, ListLimits::EXACT).await.unwrap(),
         ask(&t.store, ListPauses).await.unwrap(),
+        ask(&t.store, ListWeights::ALL).await.unwrap(),
         ask(&t.store, ListNodes).await.unwrap(),
     )
 }

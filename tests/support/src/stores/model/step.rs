@@ -65,6 +65,7 @@ pub(super) enum Step {
     SetPaused(SetPaused),
     SetLimit(SetLimit),
     PauseGate(PauseGate),
+    SetWeight(SetWeight),
     LeaseOf(LeaseOf),
     Unserved(HandlersOf, Unserved),
     ClaimAndReport(ClaimDue),

@@ -12,6 +12,12 @@ ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
 ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
 
+ALTER TABLE meshwork.store ADD COLUMN weights_version bigint NOT NULL DEFAULT 0;
+CREATE TABLE meshwork.tenant_weights (
+    tenant text COLLATE "C" PRIMARY KEY,
+    weight integer NOT NULL CHECK (weight BETWEEN 1 AND 1000)
+);
+
 CREATE TABLE meshwork.limit_pauses (
     scope integer NOT NULL,
     name text COLLATE "C" NOT NULL,

@@ -46,7 +46,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.renew(
     epoch bigint, name text, of_generation bigint, memory text,
     OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean,
-    OUT is_drain_requested boolean
+    OUT is_drain_requested boolean, OUT weights_version bigint
 ) LANGUAGE plpgsql
 {INDEX_PLANS} AS $$
 DECLARE
@@ -55,7 +55,7 @@ BEGIN
     UPDATE meshwork.nodes n SET renewals = n.renewals + 1, renewed_ms = me.unix_ms
         WHERE me.is_live AND n.seq = me.node AND n.generation = of_generation AND NOT n.reaped
         RETURNING n.renewals, n.must_drain INTO renewed, is_drain_requested;
-    oldest_version := (SELECT s.oldest FROM meshwork.store s);
+    SELECT s.oldest, s.weights_version INTO oldest_version, weights_version FROM meshwork.store s;
     SELECT array_agg(s.id), array_agg(s.token) INTO ids, tokens FROM ONLY meshwork.job_states s
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.cancelled AND s.started IS NOT NULL;
     is_untidy := meshwork.is_untidy(me, memory::jsonb);

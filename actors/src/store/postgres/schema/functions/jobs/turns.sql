@@ -35,13 +35,23 @@ BEGIN
     );
 END $$;
 
--- Returns the number of jobs in a tenant's turn.
-CREATE OR REPLACE FUNCTION meshwork.weight(request jsonb, tenant text) RETURNS integer LANGUAGE sql IMMUTABLE AS $$
-    SELECT coalesce(request -> 'weights' -> tenant, request -> 'weight')::integer
+-- Keeps the subquery out of `weight`, so that the planner can inline that.
+CREATE OR REPLACE FUNCTION meshwork.stored_weight(of_tenant text) RETURNS integer LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT w.weight FROM meshwork.tenant_weights w WHERE w.tenant = of_tenant COLLATE "C");
+END $$;
+
+-- Returns the number of jobs in a tenant's turn. A request lists only the weights in the node's settings, because there
+-- can be any number of stored ones.
+CREATE OR REPLACE FUNCTION meshwork.weight(request jsonb, tenant text) RETURNS integer LANGUAGE sql STABLE AS $$
+    SELECT coalesce(
+        CASE WHEN request ? 'has_stored_weights' THEN meshwork.stored_weight(tenant) END,
+        coalesce(request -> 'weights' -> tenant, request -> 'weight')::integer
+    )
 $$;
 
 -- Returns the number of jobs that a tenant gets in `rounds` rounds, or in the rest of the round `resumed`.
-CREATE OR REPLACE FUNCTION meshwork.quota(request jsonb, tenant text, rounds integer, resumed jsonb) RETURNS integer LANGUAGE sql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION meshwork.quota(request jsonb, tenant text, rounds integer, resumed jsonb) RETURNS integer LANGUAGE sql STABLE AS $$
     SELECT least(rounds * meshwork.weight(request, tenant), CASE WHEN tenant = resumed ->> 0 THEN (resumed -> 2)::integer END)
 $$;
 
