@@ -151,7 +151,7 @@ async fn test_with_a_paused_tokio_clock_skips_sleeps_but_enforces_job_timeouts()
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_handler_runs_on_the_runtime_of_the_application() {
     async fn moved(act: Act, cx: JobContext) -> Result<u32, JobError> {
-        assert_matches!(act, Act::BlockInPlace, "unlucky");
+        assert!(matches!(act, Act::BlockInPlace), "unlucky");
         let count = cx.mesh()?.call(Counter::message("a", &Count)).await?;
         Ok(block_in_place(|| count))
     }

@@ -158,8 +158,8 @@ async fn embedded_dashboard_handles_login_and_html_escaping_and_reconnection() {
     tab.screenshot("job").await;
     assert_eq!(
         tab.value("all('script, img, i').length").await,
-        6,
-        "the page's own five scripts and its icon"
+        4,
+        "the page's own three scripts and its icon"
     );
     tab.press("#retry").await;
     tab.confirm("Retry <script>").await;

@@ -67,7 +67,7 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
     let ended = "SEARCH e USING INTEGER PRIMARY KEY (rowid=?)";
     let paused = "SEARCH p USING PRIMARY KEY (queue=?)";
     let served = "SEARCH r USING INTEGER PRIMARY KEY (rowid=?)";
-    let next = "SEARCH s USING INDEX serial_keys (tenant=? AND serial_key=?)";
+    let next = "SEARCH s USING COVERING INDEX serial_keys (tenant=? AND serial_key=?)";
     let listed = |first| vec![first, "SEARCH h USING INTEGER PRIMARY KEY (rowid=?)"];
     let plans = [
         (NEXT_HANDLER, vec!["SEARCH job_states USING COVERING INDEX due (handler>?)"]),
@@ -94,9 +94,9 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
             vec![
                 set,
                 "CORRELATED SCALAR SUBQUERY 1",
-                "SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms<?)",
+                "SEARCH s USING COVERING INDEX later (handler=? AND due_by=? AND due_ms<?)",
                 "CORRELATED SCALAR SUBQUERY 2",
-                "SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms<?)",
+                "SEARCH s USING COVERING INDEX later (handler=? AND due_by=? AND due_ms<?)",
             ],
         ),
         (
@@ -104,10 +104,13 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
             vec![
                 by_seq,
                 "LIST SUBQUERY 1",
-                "SEARCH job_states USING INDEX later (handler=? AND due_by=? AND due_ms<?)",
+                "SEARCH job_states USING COVERING INDEX later (handler=? AND due_by=? AND due_ms<?)",
             ],
         ),
-        (EXPIRED, vec!["SEARCH job_states USING INDEX expiring (expires_by=? AND expires_ms<?)"]),
+        (
+            EXPIRED,
+            vec!["SEARCH job_states USING COVERING INDEX expiring (expires_by=? AND expires_ms<?)"],
+        ),
         (ANY_BEHIND, vec!["SEARCH job_states USING COVERING INDEX behind (due_by>?)"]),
         (FOLLOW, vec![by_seq, "SCALAR SUBQUERY 1", ended, next]),
         (FOLLOW_JOB, vec![by_seq, "SCALAR SUBQUERY 2", ended, "SCALAR SUBQUERY 1", by_id[2], next]),
@@ -125,7 +128,10 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
                 body,
             ],
         ),
-        (IS_BEHIND, vec!["SEARCH job_states USING INDEX serial_keys (tenant=? AND serial_key=?)"]),
+        (
+            IS_BEHIND,
+            vec!["SEARCH job_states USING COVERING INDEX serial_keys (tenant=? AND serial_key=?)"],
+        ),
         (START, by_id.to_vec()),
         (
             RELEASE_IF_PAUSED,
@@ -258,9 +264,9 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
                 "CORRELATED SCALAR SUBQUERY 6",
                 served,
                 "CORRELATED SCALAR SUBQUERY 1",
-                "SEARCH s USING INDEX later (handler=? AND due_by=?)",
+                "SEARCH s USING COVERING INDEX later (handler=? AND due_by=?)",
                 "CORRELATED SCALAR SUBQUERY 2",
-                "SEARCH s USING INDEX later (handler=? AND due_by=?)",
+                "SEARCH s USING COVERING INDEX later (handler=? AND due_by=?)",
                 "CORRELATED SCALAR SUBQUERY 3",
                 due,
                 "CORRELATED SCALAR SUBQUERY 4",

@@ -46,14 +46,15 @@ const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?
 const ANY_OBSOLETE: &str = "
     SELECT 1 FROM limit_buckets WHERE full_at_us <= ?1
     UNION ALL SELECT 1 FROM meshwork_limit_pauses WHERE end_ms <= ?1 / 1000";
+/// Deletes the `?2` pauses that ended first, and any that ended at the same time as the last of them.
 const FORGET_PAUSES: &str = "
-    DELETE FROM meshwork_limit_pauses WHERE (scope, name) IN (
-        SELECT scope, name FROM meshwork_limit_pauses INDEXED BY meshwork_pause_ends WHERE end_ms <= ?1 LIMIT ?2
-    )";
+    DELETE FROM meshwork_limit_pauses INDEXED BY meshwork_pause_ends WHERE end_ms <= coalesce((
+        SELECT end_ms FROM meshwork_limit_pauses WHERE end_ms <= ?1 ORDER BY end_ms LIMIT 1 OFFSET ?2 - 1
+    ), ?1)";
 pub(crate) const FORGET_BUCKETS: &str = "
-    DELETE FROM limit_buckets WHERE (scope, name) IN (
-        SELECT scope, name FROM limit_buckets INDEXED BY filling WHERE full_at_us <= ?1 LIMIT ?2
-    )";
+    DELETE FROM limit_buckets INDEXED BY filling WHERE full_at_us <= coalesce((
+        SELECT full_at_us FROM limit_buckets WHERE full_at_us <= ?1 ORDER BY full_at_us LIMIT 1 OFFSET ?2 - 1
+    ), ?1)";
 const HAS_WAKE: &str = "SELECT 1 FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
 const NEXT_WAKING: &str =
     "SELECT handler FROM limit_wakes WHERE handler > ?1 ORDER BY handler LIMIT 1";
