@@ -3,7 +3,8 @@
 //! A claimed job holds a permit of each of its limits, whether or not it has a slot. A node that
 //! encounters such jobs therefore claims only as many as it will start soon, and releases any that
 //! wait too long. A permit is *scarce* if other jobs are waiting for it. The node claims again as
-//! soon as it frees a scarce permit.
+//! soon as it frees a scarce permit. After it has released one for lack of a slot, it claims again as
+//! soon as it frees a slot. Otherwise the released job would wait behind the whole deque.
 //!
 //! A claim leaves a permit unused if there is a *rival*. A rival is an earlier job that needs the
 //! permit, and whose lane is served only by other nodes. Those nodes may have no slot for the
@@ -103,6 +104,8 @@ pub(crate) struct PermitTracker {
     /// The highest priority of the jobs that the node has released or left unclaimed while
     /// `is_stalled` was set.
     deferred: Option<i16>,
+    /// The highest priority of the jobs that have released a scarce permit while `is_stalled` was set.
+    lost: Option<i16>,
     /// The number of scarce permits freed since the last claim, and their jobs' highest priority.
     freed: Option<(usize, i16)>,
     /// When to offer a freed permit to the peers. Cleared whenever a permit is freed while this
@@ -160,9 +163,10 @@ impl PermitTracker {
     }
 
     /// Records that a job has released its permits for lack of a slot.
-    pub(super) fn stall(&mut self, priority: i16) {
+    pub(super) fn stall(&mut self, job: &ClaimedJob) {
         self.is_stalled = true;
-        self.defer(priority);
+        self.defer(job.spec.priority);
+        self.lost = self.lost.max((job.permit == Permit::Scarce).then_some(job.spec.priority));
     }
 
     /// Returns `true` if a claim for a job of this priority has to wait until a handler returns.
@@ -186,9 +190,16 @@ impl PermitTracker {
         }
     }
 
-    /// Takes the number of scarce permits that were freed, and the highest priority of their jobs.
+    /// Returns `true` if a slot has become free since a job released a scarce permit for lack of one.
+    pub(super) fn may_regain(&self) -> bool {
+        self.lost.is_some() && !self.is_stalled
+    }
+
+    /// Takes the number of scarce permits that a claim can now use, and the highest priority of the
+    /// jobs that had them.
     pub(super) fn take_freed(&mut self) -> Option<(usize, i16)> {
-        self.freed.take()
+        let lost = self.lost.take_if(|_| !self.is_stalled).map(|priority| (1, priority));
+        self.freed.take().into_iter().chain(lost).reduce(|a, b| (a.0 + b.0, a.1.max(b.1)))
     }
 
     /// Returns `true` if the peers get the first chance at the permit that was just freed.

@@ -218,6 +218,33 @@ fn saturated_limit_has_90_percent_utilisation() {
 }
 
 #[test]
+fn limited_job_that_lost_its_slot_gets_the_next_before_newer_long_jobs() {
+    let queue = Terms { queue: Some("mail".parse().unwrap()), ..Terms::default() };
+    for_seeds(8, |seed| {
+        // The slot of such a short job is not kept until its successor arrives.
+        let (target, limited) = match seed % 2 {
+            0 => (LimitTarget::queue("mail"), JobPlan { terms: queue.clone(), ..order(2) }),
+            _ => ("k".into(), keyed(2)),
+        };
+        let config = JobsConfig { deque: DequeConfig::default(), slots: 4, ..small() };
+        let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 1);
+        world.set_limit(target, at_once(1));
+        world.run_for(2 * SECOND);
+        (0..1_000).for_each(|_| _ = world.submit(0, limited.clone()));
+        world.run_for(ms(300));
+        let tenant = if seed % 4 < 2 { limited.tenant.clone() } else { "other".parse().unwrap() };
+        let long = JobPlan { tenant, ..order(4_000) };
+        (0..60).for_each(|_| _ = world.submit(0, long.clone()));
+        world.run_for(30 * SECOND);
+        let mut starts = begins(&world, &limited);
+        starts.extend((starts.len() < 1_000).then(|| world.now()));
+        let longest = starts.windows(2).map(|it| it[1].saturating_since(it[0])).max().unwrap();
+        println!("{seed}: {} starts, {longest:?}", starts.len());
+        assert!(longest <= ms(4_500), "a wait of {longest:?}");
+    });
+}
+
+#[test]
 fn parked_jobs_delay_no_other_job_and_cost_no_claims_or_attempts() {
     let [small, large] = [2, 300].map(|jobs| {
         let mut world = mesh(1, "k".into(), at_once(2));

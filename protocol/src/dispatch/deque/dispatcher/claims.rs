@@ -43,6 +43,7 @@ impl Dispatcher {
     /// finished job has freed. This runs before queued jobs are dispatched, so that the successors
     /// get the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
+        let regains = self.claim_loop.permits.may_regain();
         let Some((freed, priority)) = self.claim_loop.permits.take_freed() else { return };
         // Update the per-node limits first: a tenant may have been excluded only because of the
         // jobs that have just finished.
@@ -71,6 +72,7 @@ impl Dispatcher {
             let starts = freed.min(self.free_credits().max(self.urgent_room(priority)));
             let trigger = self.claim_loop.poller.take_trigger();
             self.send_claim(now, trigger, (max, starts), ClaimPurpose::Successors(priority));
+            self.claim.iter_mut().for_each(|claim| claim.goes_first |= regains);
         } else {
             self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }

@@ -28,7 +28,6 @@ use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
 use crate::store::jobs::affinity::{Claimed, Rival};
 use crate::store::weights::{StoredWeights, TenantWeight};
-use crate::store::weights::{StoredWeights, TenantWeight};
 use crate::store::{ClaimDue, Inserted, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;

@@ -225,23 +225,24 @@ impl Dispatcher {
         }
         let claims = entries.iter().map(|(entry, _)| entry.job.claim()).collect();
         self.effects.push_back(Effect::Release(Release { owner: self.owner.clone(), claims }));
-        for (DequeEntry { job: ClaimedJob { spec, .. }, .. }, reason) in entries {
+        for (DequeEntry { job, .. }, reason) in entries {
+            let spec = &job.spec;
             // If this node nudges itself, its claim reaches the store after the release. If that
             // claim cannot take the job, the node wakes the peers with the same handlers.
             let claims_again = match reason {
                 ReleaseReason::Obstacle(obstacle) if obstacle.is_for_peers() => !self.closed,
                 ReleaseReason::Obstacle(_) | ReleaseReason::NoRoom => {
-                    self.leave_in_store(now, &spec)
+                    self.leave_in_store(now, spec)
                 }
                 ReleaseReason::NoSlot => {
-                    self.leave_in_store(now, &spec);
+                    self.leave_in_store(now, spec);
                     self.claim_loop.poller.changed(None);
-                    self.give_up_permit(now, spec.priority);
+                    self.give_up_permit(now, &job);
                     false
                 }
             };
             if reason != ReleaseReason::NoRoom {
-                self.deque.give_up(&spec);
+                self.deque.give_up(spec);
             }
             if claims_again {
                 self.nudge(now, self.owner.node.clone(), Nudge::now(spec.priority));
@@ -258,9 +259,9 @@ impl Dispatcher {
 
     /// Records that this node released a permit for lack of a slot, and nudges one peer in each
     /// group of nodes with the same handlers.
-    pub(super) fn give_up_permit(&mut self, now: Instant, priority: i16) {
-        self.claim_loop.permits.stall(priority);
-        self.announce_release(now, priority);
+    pub(super) fn give_up_permit(&mut self, now: Instant, job: &ClaimedJob) {
+        self.claim_loop.permits.stall(job);
+        self.announce_release(now, job.spec.priority);
     }
 
     pub(super) fn announce_release(&mut self, now: Instant, priority: i16) {

@@ -47,8 +47,10 @@ impl Dispatcher {
                 continue;
             }
             // An urgent job bypasses the deque only while credits are granted in batches. Otherwise
-            // a credit arrives as soon as a slot is free.
-            if self.pace.is_batching
+            // a credit arrives as soon as a slot is free. A job with a scarce permit also takes a
+            // credit that was held back for it.
+            let is_awaited = entry.job.permit == Permit::Scarce && self.budget.credits() > 0;
+            if (self.pace.is_batching || is_awaited)
                 && self.is_urgent(&entry.job)
                 && self.obstacle(spec, *is_suspect).is_none()
                 && !self.deque.contains(&spec.id)
@@ -285,7 +287,7 @@ impl Dispatcher {
         // other jobs, so check the store.
         self.claim_loop.poller.changed(None);
         if left.job.permit != Permit::None || !self.unlinked.is_empty() {
-            self.give_up_permit(now, left.job.spec.priority);
+            self.give_up_permit(now, &left.job);
         }
     }
 }
