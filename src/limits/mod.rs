@@ -22,12 +22,13 @@ mod pauses;
 mod weights;
 
 pub use meshwork_actors::admin::{LimitError, WeightError};
-pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
+pub use meshwork_protocol::fair::{
+    Limits as TenantLimits, OptionsError, Rate, TenantOptions, TenantWeight,
+};
 pub use meshwork_protocol::store::limits::pauses::Pause;
 pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
 };
-pub use meshwork_protocol::store::weights::TenantWeight;
 
 #[doc(no_inline)]
 pub use crate::{Limit, Tenant};

@@ -1,9 +1,10 @@
 //! Changes the weights of tenants at run time.
 
 use meshwork_actors::admin::WeightError;
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::weights::{ListWeights, TenantWeight};
+use meshwork_protocol::store::limits::weights::ListWeights;
 
 use crate::MeshHandle;
 

@@ -1,8 +1,8 @@
 //! Sets and lists the stored weights of tenants.
 
-use meshwork_protocol::fair::{OptionsError, TenantOptions};
+use meshwork_protocol::fair::{OptionsError, TenantOptions, TenantWeight};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::store::weights::{ListWeights, SetWeight, TenantWeight};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::{StoreError, StoreResult};
 
 use super::Admin;

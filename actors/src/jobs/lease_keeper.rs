@@ -35,9 +35,10 @@ use actix::prelude::*;
 use meshwork_protocol::dispatch::audit::Audit;
 use meshwork_protocol::dispatch::deque::JobSource;
 use meshwork_protocol::dispatch::lease::{Effect, Input, LeaseHolder};
+use meshwork_protocol::fair::StoredWeights;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::weights::{ListWeights, StoredWeights};
+use meshwork_protocol::store::limits::weights::ListWeights;
 use meshwork_protocol::store::{
     ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Reaped, Register, Release, Renew,
     StoreError,

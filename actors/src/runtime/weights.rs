@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use meshwork_protocol::fair::TenantOptionsMap;
+use meshwork_protocol::fair::{StoredWeights, TenantOptionsMap};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::store::weights::StoredWeights;
 
 /// The weights in the node's settings, and the stored ones that override them.
 #[derive(Debug)]

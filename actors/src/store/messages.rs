@@ -47,12 +47,12 @@ use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::jobs::update::{CheckUpdate, UpdateJobs};
 use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::nodes::reports::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
-use meshwork_protocol::store::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListLimits, ListQueues, Lookup, NextDue,

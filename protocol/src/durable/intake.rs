@@ -14,13 +14,12 @@ use crate::dispatch::deque::claim_loop::{ClaimLoop, ClaimReply, FollowUp, SentCl
 use crate::dispatch::host_event::MeshView;
 use crate::dispatch::notice::Notice;
 use crate::dispatch::polling::{Fill, PollConfig};
-use crate::fair::{ClaimFilter, TenantOptionsMap};
+use crate::fair::{ClaimFilter, StoredWeights, TenantOptionsMap};
 use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
 use crate::job::queue::HandlerQueue;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::jobs::claims::is_heavy;
-use crate::store::weights::StoredWeights;
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;

@@ -18,11 +18,11 @@ use indexmap::IndexMap;
 
 use super::bounds::GATES_MAX;
 use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
+use super::weights::StoredWeights;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::job::queue::{HandlerQueue, QueueSet};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::store::weights::StoredWeights;
 use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
 

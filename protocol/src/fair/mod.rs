@@ -8,6 +8,7 @@ mod options;
 mod overload;
 mod round_robin;
 mod shares;
+mod weights;
 
 pub use self::contention::Contention;
 pub use self::gates::{BlockedKinds, ClaimFilter, ClaimProgress, NodeGate, NodeGates, Reserve};
@@ -16,3 +17,4 @@ pub use self::options::{Limits, OptionsError, Rate, Sharing, TenantOptions, Tena
 pub use self::overload::Overload;
 pub use self::round_robin::RoundRobin;
 pub use self::shares::Shares;
+pub use self::weights::{StoredWeights, TenantWeight};

@@ -28,7 +28,6 @@ mod model;
 pub mod nodes;
 pub mod request;
 pub mod restore;
-pub mod weights;
 
 pub use self::clock::StoreTime;
 pub use self::error::{StoreError, StoreResult};
@@ -64,6 +63,7 @@ pub use self::jobs::transfer::{Readopt, Release, Retake, Transfer, Transferred};
 pub use self::jobs::update::{CheckUpdate, JobUpdate, UpdateJobs};
 pub use self::limits::pauses::{ListPauses, PauseGate};
 pub use self::limits::rules::{ListLimits, SetLimit};
+pub use self::limits::weights::{ListWeights, SetWeight};
 pub use self::model::{Apply, ClaimStatus, JobTable};
 pub use self::nodes::leases::{
     ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,
@@ -75,4 +75,3 @@ pub use self::nodes::reports::{
     WriteReport,
 };
 pub use self::request::Request;
-pub use self::weights::{ListWeights, SetWeight};

@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::fair::bounds::TENANT_WEIGHT_MAX;
-use meshwork_protocol::store::weights::{ListWeights, TenantWeight};
+use meshwork_protocol::store::limits::weights::ListWeights;
 use serde_json::json;
 
 use crate::Tenant;

@@ -1,10 +1,11 @@
 //! The routes that list, set and remove the stored weights of tenants.
 
 use meshwork_actors::admin::WeightError;
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::fair::bounds::TENANT_WEIGHT_MAX;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::weights::{ListWeights, TenantWeight};
+use meshwork_protocol::store::limits::weights::ListWeights;
 use serde_json::json;
 
 use super::fields::RequestFields;

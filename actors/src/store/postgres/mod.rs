@@ -47,7 +47,6 @@ mod solo;
 mod stamps;
 mod task;
 mod vacuum;
-mod weights;
 mod worker;
 
 use std::fmt;
@@ -94,12 +93,12 @@ use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSeria
 use meshwork_protocol::store::jobs::update::{CheckUpdate, UpdateJobs};
 use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
 use meshwork_protocol::store::limits::rules::{ListLimits, SetLimit};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::nodes::reports::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
-use meshwork_protocol::store::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListQueues, Lookup, NextDue,

@@ -28,7 +28,6 @@ mod operation;
 #[cfg(test)]
 mod plans;
 mod schema;
-mod weights;
 mod write_lock;
 
 use std::fmt;

@@ -44,14 +44,13 @@ use super::pause::DequePause;
 use super::tenants::{
     CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
 };
-use crate::fair::{ClaimFilter, NodeGate, NodeGates, Shares, Sharing};
+use crate::fair::{ClaimFilter, NodeGate, NodeGates, Shares, Sharing, StoredWeights};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
 use crate::store::bounds::CLAIM_BYTES_MAX;
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
-use crate::store::weights::StoredWeights;
 use crate::time::Instant;
 
 /// The time that is added to a job's age if other jobs are waiting for its permit. This also bounds

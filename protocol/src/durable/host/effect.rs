@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::dispatch::host_event::HostEvent;
 use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::turn::{TurnOutcome, TurnTask};
+use crate::fair::StoredWeights;
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
-use crate::store::weights::StoredWeights;
 use crate::store::{
     ClaimDue, Finish, Insert, Inserted, JobRow, Lookup, NextDue, Release, Start, StoreError,
     StoreResult, Upcoming,

@@ -8,6 +8,7 @@ use super::World;
 use crate::dispatch::deque::{self, PendingInserts};
 use crate::dispatch::notice::Notice;
 use crate::dispatch::outcomes::{AwaitReply, Input, WaiterId};
+use crate::fair::StoredWeights;
 use crate::flow::notes::rewind_point;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
@@ -17,7 +18,6 @@ use crate::sim::jobs::{
 };
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
-use crate::store::weights::StoredWeights;
 use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
 use crate::wire::nudge::Nudge;
 

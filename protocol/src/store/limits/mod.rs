@@ -6,3 +6,4 @@ pub mod gates;
 pub mod pauses;
 pub mod rules;
 pub mod turns;
+pub mod weights;

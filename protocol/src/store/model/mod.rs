@@ -12,7 +12,6 @@ mod nodes;
 #[cfg(feature = "sim")]
 mod simulated;
 mod tables;
-mod weights;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

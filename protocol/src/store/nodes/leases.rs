@@ -109,7 +109,7 @@ pub struct Renewal {
     pub cancelled: Vec<Claim>,
     /// Whether [`RequestDrain`](crate::store::RequestDrain) has marked the lease.
     pub is_drain_requested: bool,
-    /// The number of changes to the [stored weights](crate::store::weights).
+    /// The number of changes to the [stored weights](crate::store::limits::weights).
     pub weights_version: u64,
 }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use meshwork_protocol::dispatch::deque::DequeConfig;
-use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
+use meshwork_protocol::fair::{
+    Limits, Sharing, StoredWeights, TenantOptions, TenantOptionsMap, TenantWeight,
+};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };
 use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World};
-use meshwork_protocol::store::weights::{StoredWeights, TenantWeight};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, small, swim};

@@ -2,3 +2,4 @@
 
 pub(super) mod pauses;
 pub(super) mod rules;
+mod weights;

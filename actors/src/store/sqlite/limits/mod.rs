@@ -3,3 +3,4 @@
 pub(super) mod gates;
 pub(super) mod pauses;
 pub(super) mod rules;
+mod weights;

@@ -19,7 +19,7 @@ use crate::dispatch::executor::{
 use crate::dispatch::notice::Notice;
 use crate::dispatch::polling::PollConfig;
 use crate::dispatch::roles::PeerProfile;
-use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
+use crate::fair::{Sharing, StoredWeights, TenantOptions, TenantOptionsMap, TenantWeight};
 use crate::id::{FencingToken, Generation, JobId, Owner, Tenant};
 use crate::job::obstacle::{Exclusion, Obstacle};
 use crate::job::queue::HandlerQueue;
@@ -27,7 +27,6 @@ use crate::job::{Claim, ClaimedJob, JobSpec, Permit};
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
 use crate::store::jobs::affinity::{Claimed, Rival};
-use crate::store::weights::{StoredWeights, TenantWeight};
 use crate::store::{ClaimDue, Inserted, Upcoming};
 use crate::time::Instant;
 use crate::wire::nudge::Nudge;

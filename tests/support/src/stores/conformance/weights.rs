@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::fair::{ClaimFilter, TenantOptions, TenantOptionsMap};
-use meshwork_protocol::store::weights::{ListWeights, SetWeight, StoredWeights};
+use meshwork_protocol::fair::{ClaimFilter, StoredWeights, TenantOptions, TenantOptionsMap};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::*;
 
 use super::mesh_limits::{of_tenant, store};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::LocalBoxFuture;
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::runs::ReadFlow;
@@ -49,7 +50,7 @@ pub(super) type Overview = (
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<Pause>,
-    Vec<weights::TenantWeight>,
+    Vec<TenantWeight>,
     Vec<NodeStatus>,
 );
 

@@ -1,7 +1,8 @@
 //! Stores and lists the weights of tenants.
 
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::store::weights::{ListWeights, SetWeight, TenantWeight};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 
 use crate::store::sqlite::columns::name;
 use crate::store::sqlite::database::Tx;

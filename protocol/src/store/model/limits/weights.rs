@@ -1,9 +1,10 @@
 //! Executes the requests that change and list the weights of tenants.
 
+use crate::fair::TenantWeight;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::limits::weights::{ListWeights, SetWeight};
 use crate::store::model::{Apply, JobTable};
-use crate::store::weights::{ListWeights, SetWeight, TenantWeight};
 
 impl Apply<SetWeight> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &SetWeight) -> StoreResult<bool> {

@@ -1,50 +1,12 @@
-//! The weights of tenants that are set at run time, and the store requests that change and list them.
-//!
-//! The store counts the changes, and reports the count with each [lease renewal](super::Renewal). A node
-//! lists the weights only if the count has changed, so a mesh without stored weights reads none.
+//! The weights in the store, which override those in a node's settings.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::fair_queue::TrafficClass;
-use super::request::Request;
-use crate::fair::TenantOptionsMap;
+use super::options::TenantOptionsMap;
 use crate::id::Tenant;
-
-/// Stores or removes a tenant's weight. The caller has checked its range.
-#[derive(Clone, Debug)]
-pub struct SetWeight {
-    /// The tenant.
-    pub tenant: Tenant,
-    /// The weight, or `None` to remove it.
-    pub weight: Option<u32>,
-}
-
-impl Request for SetWeight {
-    /// Whether anything has changed.
-    type Response = bool;
-    const CLASS: TrafficClass = TrafficClass::Control;
-}
-
-/// Lists stored weights in the order of the tenants' names.
-#[derive(Clone, Debug)]
-pub struct ListWeights {
-    /// The name after which the list begins.
-    pub after: Option<Tenant>,
-    /// The maximum length of the list.
-    pub max: u32,
-}
-
-impl ListWeights {
-    /// Lists all weights.
-    pub const ALL: Self = Self { after: None, max: u32::MAX };
-}
-
-impl Request for ListWeights {
-    type Response = Vec<TenantWeight>;
-}
 
 /// The stored weight of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -81,7 +43,7 @@ pub struct StoredWeights {
 }
 
 impl StoredWeights {
-    /// Creates a copy from the reply to [`ListWeights::ALL`].
+    /// Creates a copy from the list of all stored weights.
     pub fn new(version: u64, listed: Vec<TenantWeight>) -> Self {
         let weights: HashMap<_, _> = listed.into_iter().map(|it| (it.tenant, it.weight)).collect();
         Self { version, weights: (!weights.is_empty()).then(|| Arc::new(weights)) }

@@ -1,9 +1,10 @@
 //! Stores and lists the weights of tenants. Claims read them with the SQL function `weight`.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::fair::TenantWeight;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::weights::{ListWeights, SetWeight, TenantWeight};
+use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use tokio_postgres::Row;
 
 use crate::store::postgres::connection::PgConnection;
