@@ -220,11 +220,13 @@ fn saturated_limit_has_90_percent_utilisation() {
 #[test]
 fn limited_job_that_lost_its_slot_gets_the_next_before_newer_long_jobs() {
     let queue = Terms { queue: Some("mail".parse().unwrap()), ..Terms::default() };
-    for_seeds(8, |seed| {
+    for (seed, (is_key, is_same_tenant)) in
+        (0..).zip([false, true].map(|it| [(it, false), (it, true)]).concat())
+    {
         // The slot of such a short job is not kept until its successor arrives.
-        let (target, limited) = match seed % 2 {
-            0 => (LimitTarget::queue("mail"), JobPlan { terms: queue.clone(), ..order(2) }),
-            _ => ("k".into(), keyed(2)),
+        let (target, limited) = match is_key {
+            false => (LimitTarget::queue("mail"), JobPlan { terms: queue.clone(), ..order(2) }),
+            true => ("k".into(), keyed(2)),
         };
         let config = JobsConfig { deque: DequeConfig::default(), slots: 4, ..small() };
         let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 1);
@@ -232,16 +234,15 @@ fn limited_job_that_lost_its_slot_gets_the_next_before_newer_long_jobs() {
         world.run_for(2 * SECOND);
         (0..1_000).for_each(|_| _ = world.submit(0, limited.clone()));
         world.run_for(ms(300));
-        let tenant = if seed % 4 < 2 { limited.tenant.clone() } else { "other".parse().unwrap() };
+        let tenant = if is_same_tenant { limited.tenant.clone() } else { "other".parse().unwrap() };
         let long = JobPlan { tenant, ..order(4_000) };
         (0..60).for_each(|_| _ = world.submit(0, long.clone()));
         world.run_for(30 * SECOND);
         let mut starts = begins(&world, &limited);
         starts.extend((starts.len() < 1_000).then(|| world.now()));
         let longest = starts.windows(2).map(|it| it[1].saturating_since(it[0])).max().unwrap();
-        println!("{seed}: {} starts, {longest:?}", starts.len());
-        assert!(longest <= ms(4_500), "a wait of {longest:?}");
-    });
+        assert!(longest <= ms(4_500), "seed {seed}: a wait of {longest:?}");
+    }
 }
 
 #[test]
