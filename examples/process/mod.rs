@@ -9,7 +9,7 @@ use meshwork::admin::JobState;
 use meshwork::{Client, Mesh, MeshBuilder, Store};
 
 /// A worker process. Dropping it is a `kill -9`.
-pub(crate) struct Worker(Child);
+pub(crate) struct Worker(pub(crate) Child);
 
 impl Worker {
     pub(crate) fn start(name: &str, folder: &Path) -> io::Result<Self> {

@@ -28,3 +28,12 @@ fn bank_example_keeps_its_total_balance_while_nodes_are_killed() {
 fn subscription_example_bills_each_period_once() {
     assert_ends_with("subscription", &["300"], "each exactly once\n");
 }
+
+#[test]
+fn assistant_example_answers_every_question_although_a_node_is_killed() {
+    assert_ends_with(
+        "assistant",
+        &["1"],
+        "answered 200 questions, and stored none in plain text\n",
+    );
+}
