@@ -13,7 +13,8 @@ static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
     if std::env::var_os("MESHWORK_TEST_BUILT").is_none() {
         build();
     }
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+    let program = std::env::current_exe().unwrap();
+    program.ancestors().find(|folder| folder.join("examples").is_dir()).unwrap().to_owned()
 });
 
 fn build() {
