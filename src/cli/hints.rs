@@ -8,11 +8,11 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::schedule::key;
+use meshwork_protocol::store::{ReadSchedules, StoreResult};
 
 use crate::JobId;
 use crate::admin::JobQuery;
-use crate::periodic::admin::ScheduleAdmin;
 
 /// Finds the subcommand. `--log-format` is the only option with a separate value that can precede it.
 pub(crate) fn command_name(args: &[OsString]) -> Option<&str> {
@@ -94,8 +94,8 @@ async fn meanings(admin: Admin<'_>, name: &str) -> StoreResult<Vec<String>> {
     if admin.nodes().await?.iter().any(|it| it.node.as_str() == name) {
         found.push("a node; use `meshwork status NODE` or `meshwork drain NODE`".into());
     }
-    let schedules = ScheduleAdmin(admin.store()).list().await.unwrap_or_default();
-    if schedules.iter().any(|it| it.name == name) {
+    let read = ReadSchedules { selection: key::named(None, name), max: 1 };
+    if admin.store().call(read).await.is_ok_and(|it| !it.rows.is_empty()) {
         found.push("a schedule; use `meshwork schedules pause|resume|trigger NAME`".into());
     }
     if admin.singletons().await?.iter().any(|it| it.name == name) {

@@ -7,20 +7,20 @@ use std::time::Duration;
 use actix_rt::time::{Instant, sleep};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::id::{HandlerName, JobId, NodeId};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::overview::attention::Attention;
-use meshwork_protocol::schedule::bounds::{GRACE, SCHEDULES_MAX};
-use meshwork_protocol::schedule::record::{TickOutcome, edit};
-use meshwork_protocol::schedule::{
-    ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,
-};
+use meshwork_protocol::schedule::bounds::{ALERTS_MAX, GRACE, PAGE_MAX};
+use meshwork_protocol::schedule::record::{TickOutcome, edit, removal};
+use meshwork_protocol::schedule::{ScheduleRecord, ScheduleRun, ScheduleSource, Timetable, key};
 use meshwork_protocol::sort::{CollectOrdered, OrderBy};
 use meshwork_protocol::store::{
-    Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, StoreError, StoreResult, Swapped,
+    Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, ScheduleSelection, StoreError,
+    StoreResult, Swapped,
 };
 
 use super::cron::Schedule;
 use super::error::ScheduleChangeError;
+use super::query::{ScheduleCursor, ScheduleName, SchedulePage};
 use super::status::ScheduleStatus;
 use super::template::{self, Template};
 
@@ -29,6 +29,9 @@ const TRIES: usize = 50;
 
 /// How often a manual trigger polls the store while it waits for a node to enqueue the job.
 const TRIGGER_READ_EVERY: Duration = Duration::from_millis(100);
+
+/// The maximum number of rows that are read to resolve a name.
+const NAMESAKES_MAX: u32 = 100;
 
 type ChangeResult<T> = Result<T, ScheduleChangeError>;
 
@@ -76,39 +79,67 @@ enum RunRequest {
 pub(crate) struct ScheduleAdmin<'a>(pub &'a StoreHandle);
 
 impl ScheduleAdmin<'_> {
-    /// Returns all schedules, ordered by name.
-    pub(crate) async fn list(self) -> StoreResult<Vec<ScheduleStatus>> {
-        let mut all = self.statuses().await?;
-        let stored = self.stored_jobs(all.iter().filter_map(|it| it.last_job).collect()).await?;
-        for status in &mut all {
+    /// Returns all schedules of one tenant or of the mesh, ordered by name.
+    pub(crate) async fn list(self, tenant: Option<&Tenant>) -> StoreResult<Vec<ScheduleStatus>> {
+        let (mut all, mut cursor) = (Vec::new(), None);
+        loop {
+            let page = self.page(tenant, cursor, PAGE_MAX as usize).await?;
+            all.extend(page.schedules);
+            cursor = page.next;
+            if cursor.is_none() {
+                all.order_by(|a, b| a.name.cmp(&b.name));
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns up to `max` schedules of one tenant or of the mesh.
+    pub(crate) async fn page(
+        self,
+        tenant: Option<&Tenant>,
+        cursor: Option<ScheduleCursor>,
+        max: usize,
+    ) -> StoreResult<SchedulePage> {
+        let max = max.clamp(1, PAGE_MAX as usize);
+        let selection = key::listed(tenant, &cursor.map_or_default(|it| it.0));
+        let mut read = self.0.call(ReadSchedules { selection, max: max as u32 + 1 }).await?;
+        let next = (read.rows.len() > max).then(|| ScheduleCursor(read.rows[max - 1].key.clone()));
+        read.rows.truncate(max);
+        let mut schedules = self.statuses(&read.rows, read.now_ms).await?;
+        let stored =
+            self.stored_jobs(schedules.iter().filter_map(|it| it.last_job).collect()).await?;
+        for status in &mut schedules {
             status.last_job.take_if(|job| !stored.contains(job));
         }
-        Ok(all)
+        Ok(SchedulePage { schedules, next })
     }
 
-    /// Returns the schedules that need attention at `now_ms`, and the number of all schedules.
+    /// Returns the schedules that have most recently come to need attention at `now_ms`, and the number
+    /// of schedules that were read.
     pub(crate) async fn attention(self, now_ms: u64) -> StoreResult<(Vec<Attention>, usize)> {
-        let all = self.statuses().await?;
-        let count = all.len();
-        Ok((all.into_iter().filter_map(|it| it.attention(now_ms)).collect(), count))
+        let read = ReadSchedules { selection: ScheduleSelection::Alerts, max: ALERTS_MAX };
+        let read = self.0.call(read).await?;
+        let statuses = self.statuses(&read.rows, read.now_ms).await?;
+        Ok((statuses.into_iter().filter_map(|it| it.attention(now_ms)).collect(), read.rows.len()))
     }
 
-    async fn statuses(self) -> StoreResult<Vec<ScheduleStatus>> {
-        let read = self.0.call(ReadSchedules::default()).await?;
+    async fn statuses(self, rows: &[ScheduleRow], now_ms: u64) -> StoreResult<Vec<ScheduleStatus>> {
         let live = self.live_nodes().await?;
         let status = |row: &ScheduleRow| {
-            let (handler, name) = ScheduleDefinition::split_key(&row.key);
+            let (tenant, name, handler) = key::split(&row.key);
             Some(match ScheduleRecord::decode(row) {
-                Some(it) => ScheduleStatus::new(it, |it| live.contains(it), read.now_ms),
-                None => ScheduleStatus::unreadable(name.into(), handler.parse().ok()?),
+                Some(it) => ScheduleStatus::new(it, |it| live.contains(it), now_ms),
+                None => ScheduleStatus::unreadable(
+                    tenant.parse().ok()?,
+                    name.into(),
+                    handler.parse().ok()?,
+                ),
             })
         };
-        let mut all: Vec<_> = read.rows.iter().filter_map(status).collect();
-        all.order_by(|a, b| (&a.name, &a.handler).cmp(&(&b.name, &b.handler)));
-        Ok(all)
+        Ok(rows.iter().filter_map(status).collect())
     }
 
-    /// Adds a schedule, or replaces the one of that name. Returns whether anything changed.
+    /// Adds a schedule, or replaces its tenant's schedule of that name. Returns whether anything changed.
     pub(crate) async fn add(
         self,
         name: &str,
@@ -117,18 +148,21 @@ impl ScheduleAdmin<'_> {
     ) -> ChangeResult<bool> {
         // Schedules follow the same naming rule as handlers.
         HandlerName::new(name)?;
-        let definition =
-            schedule.define(name.into(), job.handler, ScheduleSource::Added, Some(job.json));
-        let (rows, mut namesakes, now_ms) = self.named(name).await?;
+        let definition = schedule.define(
+            job.tenant,
+            name.into(),
+            job.handler,
+            ScheduleSource::Added,
+            Some(job.json),
+        );
+        let (_, mut namesakes, now_ms) =
+            self.named(&ScheduleName::of(&definition.tenant, name)).await?;
         // Accept a flawed cron expression if it is already stored. Some programs add their
         // schedules at every start, and would otherwise fail to start.
         let is_stored = namesakes.iter().any(|it| it.definition.cron == definition.cron);
         let has_ended = schedule.after(now_ms).is_none().then(|| "its last tick has passed".into());
         if let Some(reason) = schedule.flaw().or(has_ended).filter(|_| !is_stored) {
             return Err(ScheduleChangeError::BadExpression { cron: definition.cron, reason });
-        }
-        if namesakes.is_empty() && rows.len() >= SCHEDULES_MAX {
-            return Err(ScheduleChangeError::TooMany);
         }
         if let (_, Some(refusal)) = self.undeclared(&namesakes).await? {
             return Err(refusal);
@@ -147,23 +181,22 @@ impl ScheduleAdmin<'_> {
 
     /// Removes the schedules called `name` that no running node declares. Returns `false` if there is
     /// no schedule of that name, and fails if all of them are declared.
-    pub(crate) async fn remove(self, name: &str) -> ChangeResult<bool> {
+    pub(crate) async fn remove(self, name: &ScheduleName) -> ChangeResult<bool> {
         let (rows, records, _) = self.named(name).await?;
         let (undeclared, refusal) = self.undeclared(&records).await?;
         let mut has_removed = self.update_all(&undeclared, |_, _| None).await?;
-        for row in rows {
-            if ScheduleDefinition::split_key(&row.key).1 == name
-                && ScheduleRecord::decode(&row).is_none()
-            {
-                let removal = edit(row.key, Some(row.version), new_version(), None, Vec::new());
-                has_removed |= self.0.call(removal).await? == Swapped::Yes;
-            }
+        for row in rows.iter().filter(|row| ScheduleRecord::decode(row).is_none()) {
+            has_removed |= self.0.call(removal(row, new_version())).await? == Swapped::Yes;
         }
         refusal.filter(|_| !has_removed).map_or(Ok(has_removed), Err)
     }
 
     /// Pauses or resumes a schedule. Returns whether its state changed.
-    pub(crate) async fn set_paused(self, name: &str, is_paused: bool) -> ChangeResult<bool> {
+    pub(crate) async fn set_paused(
+        self,
+        name: &ScheduleName,
+        is_paused: bool,
+    ) -> ChangeResult<bool> {
         let set = |mut record: ScheduleRecord, now_ms| {
             record.set_paused(is_paused, now_ms);
             Some(record)
@@ -178,7 +211,7 @@ impl ScheduleAdmin<'_> {
     /// and waits for such a node if one is running.
     pub(crate) async fn trigger(
         self,
-        name: &str,
+        name: &ScheduleName,
         wake_node: impl Future,
     ) -> ChangeResult<Triggered> {
         Ok(self.trigger_once(name, None, wake_node).await?.0)
@@ -188,7 +221,7 @@ impl ScheduleAdmin<'_> {
     /// the outcome is that of an earlier request.
     pub(crate) async fn trigger_once(
         self,
-        name: &str,
+        name: &ScheduleName,
         request_id: Option<&str>,
         wake_node: impl Future,
     ) -> ChangeResult<(Triggered, bool)> {
@@ -204,7 +237,7 @@ impl ScheduleAdmin<'_> {
             last = self.request_run(&key, request_id, &placer).await?.map(|it| (key, it)).or(last);
         }
         let (key, (run, request)) =
-            last.ok_or_else(|| ScheduleChangeError::Unknown(name.into()))?;
+            last.ok_or_else(|| ScheduleChangeError::Unknown(name.name.clone()))?;
         wake_node.await;
         let triggered = match request {
             RunRequest::New(Triggered::Pending(_)) | RunRequest::Repeated { is_pending: true }
@@ -261,14 +294,17 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Waits until a node has handled the trigger `run`. Every node polls within [`GRACE`].
-    async fn await_run(self, name: &str, key: String, run: ScheduleRun) -> ChangeResult<Triggered> {
-        let (mut known, deadline) = (None, Instant::now() + GRACE);
+    async fn await_run(
+        self,
+        name: &ScheduleName,
+        key: String,
+        run: ScheduleRun,
+    ) -> ChangeResult<Triggered> {
+        let deadline = Instant::now() + GRACE;
         let record = loop {
-            let read = self.0.call(ReadSchedules { known, keys: vec![key.clone()] }).await?;
-            known = Some(read.edition);
-            let record =
-                read.rows.iter().find(|row| row.key == key).and_then(ScheduleRecord::decode);
-            match record.ok_or_else(|| ScheduleChangeError::Unknown(name.into()))? {
+            let read = self.0.call(ReadSchedules::one(&key)).await?;
+            let record = read.rows.first().and_then(ScheduleRecord::decode);
+            match record.ok_or_else(|| ScheduleChangeError::Unknown(name.name.clone()))? {
                 record if record.trigger != Some(run) => break record,
                 _ if Instant::now() >= deadline => return Ok(Triggered::Pending(run.job)),
                 _ => sleep(TRIGGER_READ_EVERY).await,
@@ -283,7 +319,7 @@ impl ScheduleAdmin<'_> {
         match candidates.into_iter().find(|job| stored.contains(job)) {
             Some(job) if job == run.job => Ok(Triggered::Enqueued(job)),
             Some(job) => Ok(Triggered::Duplicate(job)),
-            None => Err(ScheduleChangeError::NotEnqueued(name.into())),
+            None => Err(ScheduleChangeError::NotEnqueued(name.name.clone())),
         }
     }
 
@@ -302,28 +338,42 @@ impl ScheduleAdmin<'_> {
         Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect_ordered())
     }
 
-    /// Returns all schedule rows, the schedules called `name`, and the store's current time. There
-    /// can be several matches, because programs may declare one name for different handlers.
-    async fn named(self, name: &str) -> StoreResult<(Vec<ScheduleRow>, Vec<ScheduleRecord>, u64)> {
-        let read = self.0.call(ReadSchedules::default()).await?;
-        let rows = read.rows;
-        let named =
-            rows.iter().filter_map(ScheduleRecord::decode).filter(|it| it.definition.name == name);
-        let named = named.collect();
-        Ok((rows, named, read.now_ms))
+    /// Returns the rows of the schedules called `name`, their readable records, and the store's current
+    /// time. There can be several, because programs may declare one name for different handlers.
+    pub(crate) async fn named(
+        self,
+        name: &ScheduleName,
+    ) -> ChangeResult<(Vec<ScheduleRow>, Vec<ScheduleRecord>, u64)> {
+        let selection = key::named(name.tenant.as_ref(), &name.name);
+        let mut read = self.0.call(ReadSchedules { selection, max: NAMESAKES_MAX }).await?;
+        let escaped = key::escape(&name.name);
+        read.rows.retain(|row| row.index.name == escaped);
+        let tenant = |row: &ScheduleRow| key::split(&row.key).0.parse::<Tenant>().ok();
+        if let (Some(first), Some(last)) =
+            (read.rows.first().and_then(tenant), read.rows.last().and_then(tenant))
+            && first != last
+        {
+            return Err(ScheduleChangeError::Ambiguous {
+                name: name.name.clone(),
+                tenants: [first, last],
+            });
+        }
+        let records = read.rows.iter().filter_map(ScheduleRecord::decode).collect();
+        Ok((read.rows, records, read.now_ms))
     }
 
-    async fn existing(self, name: &str) -> ChangeResult<Vec<ScheduleRecord>> {
+    async fn existing(self, name: &ScheduleName) -> ChangeResult<Vec<ScheduleRecord>> {
         let (rows, records, _) = self.named(name).await?;
         if !records.is_empty() {
             Ok(records)
-        } else if rows.iter().any(|row| ScheduleDefinition::split_key(&row.key).1 == name) {
+        } else if !rows.is_empty() {
             let reason = format!(
-                "the record of the schedule `{name}` is unreadable; add it again, or remove it"
+                "the record of the schedule `{}` is unreadable; add it again, or remove it",
+                name.name
             );
             Err(StoreError::Unusable(reason).into())
         } else {
-            Err(ScheduleChangeError::Unknown(name.into()))
+            Err(ScheduleChangeError::Unknown(name.name.clone()))
         }
     }
 
@@ -366,18 +416,17 @@ impl ScheduleAdmin<'_> {
         key: String,
         mut change: impl FnMut(Option<ScheduleRecord>, u64) -> (Option<ScheduleRecord>, Vec<NewJob>),
     ) -> StoreResult<Option<Swapped>> {
-        let mut known = None;
         for _ in 0..TRIES {
-            let read = self.0.call(ReadSchedules { known, keys: vec![key.clone()] }).await?;
-            known = Some(read.edition);
-            let row = read.rows.iter().find(|row| row.key == key);
+            let read = self.0.call(ReadSchedules::one(&key)).await?;
+            let row = read.rows.first();
             let stored = row.and_then(ScheduleRecord::decode);
             let (record, jobs) = change(stored.clone(), read.now_ms);
             if record == stored {
                 return Ok(None);
             }
-            let expected = row.map(|row| row.version);
-            let swap = edit(key.clone(), expected, new_version(), record.as_ref(), jobs);
+            let schedule = record.as_ref().and_then(|it| Schedule::of(&it.definition).ok());
+            let timetable = schedule.as_ref().map(|it| it as &dyn Timetable);
+            let swap = edit(key.clone(), row, new_version(), record.as_ref(), timetable, jobs);
             match self.0.call(swap).await? {
                 Swapped::No => {}
                 swapped => return Ok(Some(swapped)),

@@ -9,7 +9,7 @@ use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
-use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::id::{HandlerName, Tenant};
 use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleSource, Timetable};
 
 /// The unit of each field of a seven-field expression, and the length of its cycle if that is
@@ -192,6 +192,7 @@ impl Schedule {
 
     pub(super) fn define(
         &self,
+        tenant: Tenant,
         name: String,
         handler: HandlerName,
         source: ScheduleSource,
@@ -199,7 +200,7 @@ impl Schedule {
     ) -> ScheduleDefinition {
         let (cron, catch_up) = (self.expression.clone(), self.catch_up);
         let zone = self.zone.iana_name().unwrap_or("UTC").to_owned();
-        ScheduleDefinition { name, handler, cron, zone, catch_up, source, job }
+        ScheduleDefinition { tenant, name, handler, cron, zone, catch_up, source, job }
     }
 
     /// Returns the first instant after `time` at which the local clock shows a matching time.

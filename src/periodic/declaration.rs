@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, UntypedEnqueue};
-use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::id::{HandlerName, Tenant};
 use meshwork_protocol::schedule::{ScheduleDefinition, ScheduleSource};
 
 use super::cron::Schedule;
@@ -31,7 +31,8 @@ impl ScheduleDeclaration {
         let handler = handler.expect("the replacement is visible text");
         let make =
             move |ms| make(SystemTime::UNIX_EPOCH + Duration::from_millis(ms)).into_untyped();
-        let definition = schedule.define(name, handler, ScheduleSource::Code, None);
+        let definition =
+            schedule.define(Tenant::default_tenant(), name, handler, ScheduleSource::Code, None);
         Self { definition, make: Some(Box::new(make)) }
     }
 
@@ -41,8 +42,13 @@ impl ScheduleDeclaration {
         schedule: &Schedule,
         job: super::template::Template,
     ) -> Self {
-        let definition =
-            schedule.define(name, job.handler, ScheduleSource::Settings, Some(job.json));
+        let definition = schedule.define(
+            job.tenant,
+            name,
+            job.handler,
+            ScheduleSource::Settings,
+            Some(job.json),
+        );
         Self { definition, make: None }
     }
 }

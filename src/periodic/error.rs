@@ -1,7 +1,6 @@
 //! The error type for changing schedules.
 
-use meshwork_protocol::id::{NameError, NodeId};
-use meshwork_protocol::schedule::bounds::SCHEDULES_MAX;
+use meshwork_protocol::id::{NameError, NodeId, Tenant};
 use meshwork_protocol::store::StoreError;
 
 /// An error returned by [`Mesh::add_schedule`](crate::Mesh::add_schedule) and the other methods
@@ -29,8 +28,8 @@ pub enum ScheduleChangeError {
     /// A node handled the manual trigger of this schedule, but stored no job.
     #[error("a node took the trigger of `{0}`, but stored no job; see the logs of the nodes")]
     NotEnqueued(String),
-    /// No schedule has this name.
-    #[error("there is no schedule `{0}`; check the name with `meshwork schedules`")]
+    /// No schedule has this name, or the named tenant has none.
+    #[error("there is no schedule `{0}`; check the name and tenant with `meshwork schedules`")]
     Unknown(String),
     /// A running node declares the schedule, so it cannot be replaced or removed at run time.
     #[error(
@@ -44,9 +43,18 @@ pub enum ScheduleChangeError {
         /// One of the nodes that declare it.
         node: NodeId,
     },
-    /// The store already has the maximum of 1,000 schedules.
-    #[error("the store has {SCHEDULES_MAX} schedules, which is the limit; remove one first")]
-    TooMany,
+    /// Several tenants have a schedule of this name. Use [`ScheduleName::of`](super::ScheduleName::of).
+    #[error(
+        "several tenants have a schedule `{name}`, such as `{}` and `{}`; name the tenant",
+        tenants[0], tenants[1]
+    )]
+    #[non_exhaustive]
+    Ambiguous {
+        /// The name of the schedules.
+        name: String,
+        /// Two of the tenants.
+        tenants: [Tenant; 2],
+    },
     /// The store request failed, and the change may or may not have been applied.
     #[error(transparent)]
     Store(#[from] StoreError),

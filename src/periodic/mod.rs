@@ -19,6 +19,7 @@ pub(crate) mod cron;
 pub(crate) mod declaration;
 pub(crate) mod error;
 mod program;
+pub(crate) mod query;
 pub(crate) mod scheduler;
 pub(crate) mod status;
 pub(crate) mod template;
@@ -27,6 +28,7 @@ pub use meshwork_protocol::schedule::{CatchUp, ScheduleSource};
 
 pub use self::cron::ScheduleError;
 pub use self::error::ScheduleChangeError;
+pub use self::query::{BadScheduleCursor, ScheduleCursor, ScheduleName, SchedulePage};
 pub use self::status::ScheduleStatus;
 #[doc(no_inline)]
 pub use crate::Schedule;

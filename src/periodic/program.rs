@@ -22,12 +22,11 @@ pub(super) struct NodeProgram {
 impl ScheduleEvaluator for NodeProgram {
     type Timetable = Schedule;
 
-    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Schedule> {
-        let schedule = Schedule::of(definition)
-            .inspect_err(|error| warn_unusable(&definition.key(), &error.to_string()))
-            .ok()?;
+    fn timetable(&self, definition: &ScheduleDefinition) -> Result<Schedule, String> {
+        let schedule = Schedule::of(definition).map_err(|error| error.to_string())?;
         if let Some(reason) = schedule.flaw() {
             tracing::warn!(
+                tenant = %definition.tenant,
                 name = definition.name,
                 cron = definition.cron,
                 reason,
@@ -35,7 +34,7 @@ impl ScheduleEvaluator for NodeProgram {
                 "a schedule does not tick as its cron expression suggests",
             );
         }
-        Some(schedule)
+        Ok(schedule)
     }
 
     fn job(&self, definition: &ScheduleDefinition, at_ms: u64, now_ms: u64) -> Option<JobSpec> {
@@ -56,6 +55,7 @@ impl ScheduleEvaluator for NodeProgram {
         match made {
             Ok(Ok(spec)) => return Some(spec),
             Ok(Err(error)) => tracing::error!(
+                tenant = %definition.tenant,
                 name,
                 %tick,
                 %error,
@@ -63,6 +63,7 @@ impl ScheduleEvaluator for NodeProgram {
                 "failed to enqueue a periodic job; this node skips the scheduled run",
             ),
             Err(panic) => tracing::error!(
+                tenant = %definition.tenant,
                 name,
                 %tick,
                 panic,
@@ -72,15 +73,6 @@ impl ScheduleEvaluator for NodeProgram {
         }
         None
     }
-}
-
-pub(super) fn warn_unusable(key: &str, reason: &str) {
-    tracing::warn!(
-        key,
-        reason,
-        runbook = "docs/runbook/jobs.md#schedule-unusable",
-        "this node cannot evaluate a stored schedule, and leaves it to other nodes",
-    );
 }
 
 pub(super) fn shown(unix_ms: u64) -> Timestamp {

@@ -21,7 +21,7 @@ use meshwork_protocol::time;
 use tokio::sync::{mpsc, oneshot};
 
 use super::declaration::ScheduleDeclaration;
-use super::program::{NodeProgram, shown, warn_unusable};
+use super::program::{NodeProgram, shown};
 
 /// The capacity of the request queue. Further callers wait for space.
 const REQUESTS_MAX: usize = 64;
@@ -43,6 +43,8 @@ pub(crate) struct SchedulerContext {
 struct SweepRequest {
     /// Replaces the declarations that came from the settings.
     settings: Option<Vec<ScheduleDeclaration>>,
+    /// Whether the caller also waits until no due schedule is left.
+    is_thorough: bool,
     swept: oneshot::Sender<()>,
 }
 
@@ -78,8 +80,17 @@ impl SchedulerHandle {
     /// Requests a sweep, in which the scheduler rereads and advances the schedules. Waits until a
     /// sweep that started after this call has ended, whether or not it succeeded.
     pub(crate) async fn sweep(&self, settings: Option<Vec<ScheduleDeclaration>>) {
+        self.request(settings, false).await;
+    }
+
+    /// Like [`sweep`](Self::sweep), but waits for as many sweeps as the due schedules need.
+    pub(crate) async fn sweep_all(&self) {
+        self.request(None, true).await;
+    }
+
+    async fn request(&self, settings: Option<Vec<ScheduleDeclaration>>, is_thorough: bool) {
         let (swept, done) = oneshot::channel();
-        if self.0.send(SweepRequest { settings, swept }).await.is_ok() {
+        if self.0.send(SweepRequest { settings, is_thorough, swept }).await.is_ok() {
             let _ = done.await;
         }
     }
@@ -109,7 +120,7 @@ async fn run(
     while !Admin::new(store, None).restored_queues().await.is_ok_and(|it| it.is_empty()) {
         tokio::select! {
             () = sleep(RESTORED_CHECK_EVERY) => {}
-            Some(SweepRequest { settings, swept }) = requests.recv() => {
+            Some(SweepRequest { settings, swept, .. }) = requests.recv() => {
                 reload(&mut scheduler, now(), settings);
                 let _ = swept.send(());
             }
@@ -140,12 +151,15 @@ async fn run(
             }
             scheduler.handle(now(), response);
         }
-        for request in waiting.drain(..) {
+        let is_done = |it: &mut SweepRequest| {
+            !(it.is_thorough && scheduler.is_behind()) || it.swept.is_closed()
+        };
+        for request in waiting.extract_if(.., is_done) {
             let _ = request.swept.send(());
         }
         let wake = scheduler.poll_timeout().expect("every request of the sweep has its response");
         tokio::select! {
-            () = sleep(wake.saturating_since(now())), if !is_manual => {}
+            () = sleep(wake.saturating_since(now())), if !is_manual || !waiting.is_empty() => {}
             1.. = requests.recv_many(&mut waiting, REQUESTS_MAX) => {}
             else => return,
         }
@@ -154,8 +168,14 @@ async fn run(
 
 fn log(warning: Warning) {
     match warning {
-        Warning::Unreadable { key } => warn_unusable(&key, "its record is unreadable"),
-        Warning::Skipped { name, first_ms, last_ms, catch_up } => tracing::warn!(
+        Warning::Unusable { key, reason } => tracing::warn!(
+            key,
+            reason,
+            runbook = "docs/runbook/jobs.md#schedule-unusable",
+            "this node cannot evaluate a stored schedule, and leaves it to other nodes",
+        ),
+        Warning::Skipped { tenant, name, first_ms, last_ms, catch_up } => tracing::warn!(
+            %tenant,
             name,
             first = %shown(first_ms),
             last = %shown(last_ms),
@@ -163,7 +183,8 @@ fn log(warning: Warning) {
             runbook = "docs/runbook/jobs.md#periodic-job-missed",
             "a schedule missed ticks, and its catch-up policy skips them",
         ),
-        Warning::Rewound { name, last_ms } => tracing::warn!(
+        Warning::Rewound { tenant, name, last_ms } => tracing::warn!(
+            %tenant,
             name,
             last = %shown(last_ms),
             runbook = "docs/runbook/jobs.md#schedule-clock",

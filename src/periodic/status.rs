@@ -1,6 +1,6 @@
 //! [`ScheduleStatus`], the state of a schedule as operators see it.
 
-use meshwork_protocol::id::{HandlerName, JobId, NodeId};
+use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::overview::attention::{
     Attention, Ticks, missed_schedule, unusable_schedule,
@@ -18,6 +18,8 @@ use super::template;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ScheduleStatus {
+    /// The tenant of the schedule's job, or `default` if the schedule is declared in code.
+    pub tenant: Tenant,
     /// The name of the schedule.
     pub name: String,
     /// The handler of its jobs.
@@ -76,6 +78,7 @@ impl ScheduleStatus {
         Self {
             undeclared: definition.source != ScheduleSource::Added && !is_declared,
             options: definition.job.as_deref().map_or_default(template::options),
+            tenant: definition.tenant,
             name: definition.name,
             handler: definition.handler,
             cron: definition.cron,
@@ -95,10 +98,10 @@ impl ScheduleStatus {
         }
     }
 
-    /// Returns the status of a schedule whose record is unreadable, so that only its name and
-    /// handler are known.
-    pub(super) fn unreadable(name: String, handler: HandlerName) -> Self {
+    /// Returns the status of a schedule whose record is unreadable, so that only its key is known.
+    pub(super) fn unreadable(tenant: Tenant, name: String, handler: HandlerName) -> Self {
         Self {
+            tenant,
             name,
             handler,
             options: EnqueueOptions::default(),
@@ -123,16 +126,17 @@ impl ScheduleStatus {
     /// Reports the schedule if it cannot tick or has missed its latest tick. A paused schedule is
     /// never reported.
     pub(super) fn attention(self, now_ms: u64) -> Option<Attention> {
-        let Self { name, handler, undeclared, overdue_ms, last_skipped_ms, .. } = self;
+        let Self { tenant, name, handler, undeclared, overdue_ms, last_skipped_ms, .. } = self;
         let last_run_ms = self.last_run_ms.max(self.duplicate_ms);
-        let ticks = Ticks { name, handler, undeclared, overdue_ms, last_skipped_ms, last_run_ms };
+        let ticks =
+            Ticks { tenant, name, handler, undeclared, overdue_ms, last_skipped_ms, last_run_ms };
         match self.error {
             _ if self.paused_ms.is_some() => None,
-            Some(error) => Some(unusable_schedule(ticks.name, Some(ticks.handler), &error)),
+            Some(error) => Some(unusable_schedule(&ticks, &error)),
             None if self.next_run_ms.or(overdue_ms).is_none() => {
-                Some(unusable_schedule(ticks.name, Some(ticks.handler), "its last tick has passed"))
+                Some(unusable_schedule(&ticks, "its last tick has passed"))
             }
-            None => missed_schedule(ticks, now_ms),
+            None => missed_schedule(&ticks, now_ms),
         }
     }
 }
@@ -148,7 +152,7 @@ mod tests {
             last_skipped_ms: Some(1_000),
             next_run_ms: Some(9_000),
             duplicate_ms,
-            ..ScheduleStatus::unreadable("s".into(), "h".parse().unwrap())
+            ..ScheduleStatus::unreadable(Tenant::default_tenant(), "s".into(), "h".parse().unwrap())
         };
         assert!(status(Some(500)).attention(3_000).is_some());
         assert!(status(Some(2_000)).attention(3_000).is_none());

@@ -2,7 +2,7 @@
 
 use meshwork_actors::request::enqueue::UntypedEnqueue;
 use meshwork_actors::request::json::{JobJson, write_job};
-use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::id::{HandlerName, JobId, Tenant};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::options::EnqueueOptions;
 
@@ -13,6 +13,7 @@ const STORED_JOB_BYTES_MAX: usize = 16 << 10;
 /// A validated job that can be enqueued repeatedly.
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
+    pub(crate) tenant: Tenant,
     pub(super) handler: HandlerName,
     pub(super) json: String,
 }
@@ -46,7 +47,8 @@ impl Template {
                 json.len()
             ));
         }
-        Ok(Self { handler: job.handler, json })
+        let tenant = options(&json).tenant.unwrap_or_else(Tenant::default_tenant);
+        Ok(Self { tenant, handler: job.handler, json })
     }
 }
 

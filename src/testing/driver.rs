@@ -68,7 +68,7 @@ impl TestDriver {
     #[cfg_attr(not(feature = "periodic"), allow(clippy::unused_async, reason = "nothing ticks"))]
     pub(super) async fn enqueue_ticks(&self) {
         #[cfg(feature = "periodic")]
-        self.mesh.sweep_schedules(None).await;
+        self.mesh.enqueue_due_ticks().await;
     }
 
     /// Claims the next due job, including any that the test has committed through SQL.

@@ -33,7 +33,8 @@ fn command_receives_its_tick_time_even_if_the_system_lacks_the_time_zone() {
     let add = "meshwork schedules add leap '0 0 29 2 *' note --zone Asia/Tokyo --catch-up all";
     shell.run(0, &format!("TZDIR=$PWD/zones {add} && meshwork enqueue note"));
     // Pretend that no node has run since 2019.
-    let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1560000000000)";
+    let rewind =
+        "UPDATE schedules SET due_ms = 0, record = json_set(record, '$.cursor_ms', 1560000000000)";
     let file = rusqlite::Connection::open(shell.0.path().join("meshwork.db")).unwrap();
     assert_eq!(file.execute(rewind, []), Ok(1));
     let run = r#"--run 'note=echo "${JOB_TICK-none}" >>ticks'"#;

@@ -10,7 +10,9 @@ use meshwork_actors::store::sqlite::SqliteOptions;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::actors::turns::NextWork;
 use meshwork_protocol::store::{Prune, RetryJobs};
-use meshwork_test_support::released::{Sandbox, check_store, store_file};
+use meshwork_test_support::released::{
+    Sandbox, check_schedules, check_store, released_schedules, store_file,
+};
 use meshwork_test_support::stores::turn_requests::{open, reading, version};
 use meshwork_test_support::stores::{START_MS, TestClock, ask, id, register, start_sqlite, state};
 
@@ -50,6 +52,19 @@ fn released_sqlite_9_store_opens_and_runs() {
 #[test]
 fn released_sqlite_10_store_opens_and_runs() {
     check_sqlite("sqlite-10", &["yearly"]);
+}
+
+#[test]
+fn released_schedules_move_to_their_tenants_and_continue() {
+    let folder = tempfile::tempdir().unwrap();
+    let copy = folder.path().join("jobs.db");
+    fs::write(&copy, fs::read(store_file("sqlite-10.db")).unwrap()).unwrap();
+    let file = rusqlite::Connection::open(&copy).unwrap();
+    for row in released_schedules() {
+        file.execute("INSERT INTO schedules VALUES (?1, random(), ?2)", row).unwrap();
+    }
+    drop(file);
+    check_schedules(copy.to_str().unwrap());
 }
 
 /// Adds the rows of a durable actor as version 0.1.2 writes them, because the released store file

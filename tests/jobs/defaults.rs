@@ -370,6 +370,19 @@ async fn schedule_runs_its_latest_missed_tick_in_a_test() {
     }
 }
 
+#[cfg(feature = "periodic")]
+#[test_macros::actix]
+async fn drain_runs_the_ticks_of_more_than_1_000_schedules() {
+    let test = TestMesh::start(Mesh::builder("a").job(async |_: Work| Ok(()))).await.unwrap();
+    let daily = meshwork::Schedule::cron("0 2 * * *").unwrap();
+    for n in 0..1_001 {
+        test.mesh().add_schedule(format!("s{n}"), daily.clone(), Work("b".into())).await.unwrap();
+    }
+    assert_eq!(test.mesh().schedules().await.unwrap().len(), 1_001);
+    test.advance(24 * HOUR);
+    assert_eq!(test.drain().await.succeeded, 1_001);
+}
+
 #[test_macros::actix]
 async fn node_without_a_store_does_not_start() {
     let error = Mesh::builder("a").start().await.unwrap_err();

@@ -116,6 +116,12 @@ async fn schedule_reports_a_job_only_if_that_job_was_stored() {
 }
 
 #[test_macros::actix]
+async fn schedules_belong_to_tenants() {
+    schedules::schedules_belong_to_tenants(Subject::memory()).await;
+    schedules::schedules_belong_to_tenants(Subject::sqlite_shared()).await;
+}
+
+#[test_macros::actix]
 async fn faulty_schedules_are_reported() {
     schedules::faulty_schedules_are_reported(Subject::memory()).await;
     schedules::faulty_schedules_are_reported(Subject::sqlite()).await;

@@ -14,9 +14,10 @@ use meshwork::web::source::Overviews;
 use meshwork::{Enqueue, Mesh, Store};
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::overview::census::{CLAIM_MS, FORCED_BURST};
+use meshwork_protocol::schedule::record::edit;
 use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleSource};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, ReadCensus};
-use meshwork_protocol::store::{SetPaused, StoreResult, SwapSchedule};
+use meshwork_protocol::store::{SetPaused, StoreResult};
 use meshwork_test_support::stores::{START_MS, Subject, insert, owner, spec, unclaimed};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Script, ask, script, serve};
@@ -203,6 +204,7 @@ async fn failed_census_is_reported_as_an_outage_only_if_no_recent_one_exists() {
 async fn overview_warns_about_an_overdue_schedule() {
     let t = Subject::memory();
     let definition = ScheduleDefinition {
+        tenant: "acme".parse().unwrap(),
         name: "hourly".into(),
         handler: "report".parse().unwrap(),
         cron: "0 * * * *".into(),
@@ -211,17 +213,15 @@ async fn overview_warns_about_an_overdue_schedule() {
         source: ScheduleSource::Code,
         job: None,
     };
-    let record = serde_json::to_string(&ScheduleRecord::define(None, &definition, START_MS)).ok();
-    let key = definition.key();
-    let swap =
-        SwapSchedule { key, expected: None, version: 1, record, is_edit: true, insert: None };
+    let record = ScheduleRecord::define(None, &definition, START_MS);
+    let swap = edit(definition.key(), None, 1, Some(&record), None, Vec::new());
     t.store.call(swap).await.unwrap();
     t.clock.advance(Duration::from_secs(3_600));
     let overview = overviews(&t.store).get().await;
     let missed = overview.attention.iter().find(|it| it.kind == AttentionKind::MissedSchedule);
     assert_eq!(
         missed.unwrap().message,
-        "Schedule hourly was due 13 minutes ago, but no running node declares it. Start such a \
+        "Schedule hourly of tenant acme was due 13 minutes ago, but no running node declares it. Start such a \
          node, or remove the schedule."
     );
     assert!(t.store.call(ReadCensus::default()).await.unwrap().record.unwrap().contains("hourly"));

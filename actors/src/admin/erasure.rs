@@ -5,19 +5,18 @@ use std::time::Duration;
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::durable::inspect::ActorQuery;
 use meshwork_protocol::id::{JobId, Tenant};
-use meshwork_protocol::schedule::ScheduleRecord;
-use meshwork_protocol::schedule::record::edit;
+use meshwork_protocol::schedule::record::removal;
+use meshwork_protocol::schedule::{ScheduleRecord, key};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::erasure::{self, ERASURES_MAX, EraseError, Erased, Erasures};
 use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
-use meshwork_protocol::store::jobs::schedules::{ScheduleRow, Swapped};
+use meshwork_protocol::store::jobs::schedules::Swapped;
 use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
 use meshwork_protocol::store::{
     BulkAction, Delete, JobQuery, Leases, ReadSchedules, StoreError, StoreResult,
 };
 
 use super::Admin;
-use crate::request::json::JobJson;
 
 /// The pause after a pass that could delete nothing, for example because a handler is still running.
 const PASS_PAUSE: Duration = Duration::from_millis(200);
@@ -44,8 +43,11 @@ impl Admin<'_> {
     pub async fn begin_erasure(self, tenant: &Tenant) -> Result<(), EraseError> {
         erasure::check(tenant)?;
         let leases = self.store.call(Leases).await?;
-        for (_, schedule) in self.schedules_of(tenant).await? {
-            if schedule.is_declared(|node| leases.iter().any(|it| it.owner.node == *node)) {
+        let declared = self.store.call(ReadSchedules::declared(Vec::new())).await?.rows;
+        for schedule in declared.iter().filter_map(ScheduleRecord::decode) {
+            if schedule.definition.tenant == *tenant
+                && schedule.is_declared(|node| leases.iter().any(|it| it.owner.node == *node))
+            {
                 return Err(EraseError::DeclaredSchedule(schedule.definition.name));
             }
         }
@@ -96,19 +98,6 @@ impl Admin<'_> {
         Ok(!pass.is_wanted().await?)
     }
 
-    async fn schedules_of(
-        self,
-        tenant: &Tenant,
-    ) -> StoreResult<Vec<(ScheduleRow, ScheduleRecord)>> {
-        let of_tenant = |row: ScheduleRow| {
-            let record = ScheduleRecord::decode(&row)?;
-            let job = JobJson::parse(record.definition.job.as_ref()?.as_bytes()).ok()?;
-            (job.options.tenant.as_ref() == Some(tenant)).then_some((row, record))
-        };
-        let rows = self.store.call(ReadSchedules::default()).await?.rows;
-        Ok(rows.into_iter().filter_map(of_tenant).collect())
-    }
-
     async fn edit_erasures(self, edit: &(dyn Fn(&mut Erasures) + Sync)) -> StoreResult<()> {
         for _ in 0..TRIES_MAX {
             let old = self.state(erasure::key()).await?;
@@ -130,15 +119,23 @@ impl Pass<'_> {
     }
 
     async fn schedules(&mut self) -> StoreResult<()> {
-        for (row, _) in self.admin.schedules_of(self.tenant).await? {
+        let mut after = String::new();
+        loop {
+            let (began, selection) = (Instant::now(), key::listed(Some(self.tenant), &after));
+            let read = ReadSchedules { selection, max: BULK_STEP_MAX as u32 };
+            let rows = self.admin.store.call(read).await?.rows;
+            let Some(last) = rows.last() else { return Ok(()) };
             self.has_found = true;
-            if self.is_wanted().await? {
-                let removal = edit(row.key, Some(row.version), fastrand::i64(..), None, Vec::new());
-                let swapped = self.admin.store.call(removal).await?;
+            if !self.is_wanted().await? {
+                return Ok(());
+            }
+            for row in &rows {
+                let swapped = self.admin.store.call(removal(row, fastrand::i64(..))).await?;
                 self.erased.schedules += u64::from(swapped == Swapped::Yes);
             }
+            after.clone_from(&last.key);
+            sleep(pause_after(began.elapsed())).await;
         }
-        Ok(())
     }
 
     async fn jobs(&mut self) -> StoreResult<()> {

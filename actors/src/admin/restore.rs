@@ -22,7 +22,7 @@ impl Admin<'_> {
         let mut unfinished = JobQuery::default();
         unfinished.statuses = JobStatus::ALL.into_iter().filter(|it| !it.is_final()).collect();
         let mut pages = self.pages(unfinished);
-        let mut has_work = !self.store.call(ReadSchedules::default()).await?.rows.is_empty();
+        let mut has_work = self.store.call(ReadSchedules::first(0)).await?.has_schedules;
         while !has_work {
             let Some(jobs) = pages.next(1).await? else { return Ok(false) };
             has_work = !jobs.is_empty();

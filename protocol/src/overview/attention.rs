@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use super::format::{counted, number, span};
-use crate::id::{HandlerName, JobId, NodeId, QueueName};
+use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::store::JobStatus;
 use crate::store::limits::rules::LimitTarget;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
@@ -174,6 +174,9 @@ pub struct Attention {
     pub node: Option<NodeId>,
     /// The name of the schedule concerned.
     pub schedule: Option<String>,
+    /// The tenant of that schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Tenant>,
     /// The limit concerned.
     pub limit: Option<LimitTarget>,
     /// The name of the singleton, or of the type of durable actors, concerned.
@@ -202,6 +205,7 @@ impl Attention {
             handler,
             node,
             schedule,
+            tenant: None,
             limit,
             actor,
             job: None,
@@ -246,13 +250,15 @@ impl Attention {
         // An outage and an old snapshot have the same kind, so only the severity distinguishes
         // them.
         let severity = (self.kind == AttentionKind::Store).then_some(self.severity);
+        let schedule = self.schedule.as_deref().zip(self.tenant.as_ref());
+        let schedule = schedule.map(|(name, tenant)| schedule_label(tenant, name));
         serde_json::json!([
             self.kind,
             severity,
             self.queue,
             self.handler,
             self.node,
-            self.schedule.as_ref().or(self.actor.as_ref()),
+            schedule.as_ref().or(self.actor.as_ref()),
             self.limit
         ])
         .to_string()
@@ -407,6 +413,7 @@ pub(super) fn of_store(store: &StoreOverview, counts_age_ms: Option<u64>) -> Vec
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "described by `ScheduleStatus`")]
 pub struct Ticks {
+    pub tenant: Tenant,
     pub name: String,
     pub handler: HandlerName,
     pub undeclared: bool,
@@ -416,8 +423,9 @@ pub struct Ticks {
 }
 
 /// Reports a schedule whose latest tick is overdue or was skipped.
-pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
-    let (name, ago) = (ticks.name, |ms: u64| now_ms.saturating_sub(ms));
+pub fn missed_schedule(ticks: &Ticks, now_ms: u64) -> Option<Attention> {
+    let (name, ago) =
+        (schedule_label(&ticks.tenant, &ticks.name), |ms: u64| now_ms.saturating_sub(ms));
     let lacks_node = ticks.undeclared && ticks.overdue_ms.is_some();
     let message = if let Some(ms) = ticks.overdue_ms {
         let reason = if ticks.undeclared {
@@ -432,7 +440,7 @@ pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
         format!("Schedule {name} skipped a run {} ago, and has not run since.", span(ago(ms)))
     };
     let since_ms = ticks.overdue_ms.or(ticks.last_skipped_ms);
-    let item = Attention { since_ms, ..of_schedule(name, Some(ticks.handler), message) };
+    let item = Attention { since_ms, ..of_schedule(ticks, message) };
     Some(if lacks_node {
         item.with_remedy("Start such a node, or remove the schedule")
     } else {
@@ -442,12 +450,23 @@ pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
 
 /// Reports a schedule whose tick times cannot be computed. Such a schedule would never be reported
 /// as overdue.
-pub fn unusable_schedule(name: String, handler: Option<HandlerName>, reason: &str) -> Attention {
-    let message = format!("Schedule {name} cannot tick: {reason}.");
-    of_schedule(name, handler, message).with_remedy("Replace or remove it")
+pub fn unusable_schedule(ticks: &Ticks, reason: &str) -> Attention {
+    let name = schedule_label(&ticks.tenant, &ticks.name);
+    of_schedule(ticks, format!("Schedule {name} cannot tick: {reason}."))
+        .with_remedy("Replace or remove it")
 }
 
-fn of_schedule(name: String, handler: Option<HandlerName>, message: String) -> Attention {
+fn of_schedule(ticks: &Ticks, message: String) -> Attention {
     let item = Attention::new(AttentionKind::MissedSchedule, Urgency::Warning, message);
-    Attention { schedule: Some(name), handler, ..item }
+    let (schedule, tenant) = (Some(ticks.name.clone()), Some(ticks.tenant.clone()));
+    Attention { schedule, tenant, handler: Some(ticks.handler.clone()), ..item }
+}
+
+/// Returns a schedule's name for a message, with its tenant unless that is the default.
+pub fn schedule_label(tenant: &Tenant, name: &str) -> String {
+    if *tenant == Tenant::default_tenant() {
+        name.into()
+    } else {
+        format!("{name} of tenant {tenant}")
+    }
 }

@@ -440,9 +440,16 @@ fn schedule_that_skipped_a_tick_is_reported_until_it_runs_again() {
         let [overdue_ms, last_skipped_ms, last_run_ms] =
             [overdue, skipped, run].map(|it| it.map(|minutes| NOW_MS - minutes * MINUTE_MS));
         let (name, handler) = ("nightly".into(), "report".parse().unwrap());
-        let ticks =
-            Ticks { name, handler, undeclared: false, overdue_ms, last_skipped_ms, last_run_ms };
-        missed_schedule(ticks, NOW_MS).map(|item| item.message)
+        let ticks = Ticks {
+            tenant: "default".parse().unwrap(),
+            name,
+            handler,
+            undeclared: false,
+            overdue_ms,
+            last_skipped_ms,
+            last_run_ms,
+        };
+        missed_schedule(&ticks, NOW_MS).map(|item| item.message)
     };
     assert_eq!(
         missed(Some(5), None, None).unwrap(),

@@ -200,7 +200,7 @@ impl Payloads for ReadOutput {
 
 impl Payloads for SwapSchedule {
     fn encrypt(&mut self, trip: &mut RoundTrip) {
-        let Self { key: _, expected: _, version: _, record, is_edit: _, insert } = self;
+        let Self { key: _, expected: _, version: _, record, index: _, is_edit: _, insert } = self;
         record.iter_mut().for_each(|record| trip.encrypt_schedule(record));
         insert.iter_mut().for_each(|insert| insert.encrypt(trip));
     }

@@ -160,7 +160,7 @@ classify! { SingletonStatus:
 }
 
 classify! { Attention:
-    public(kind, severity, queue, handler, node, schedule, limit, actor, job, since_ms, remedy, runbook),
+    public(kind, severity, queue, handler, node, schedule, tenant, limit, actor, job, since_ms, remedy, runbook),
     message => error(),
     title => error(),
     error => error(),

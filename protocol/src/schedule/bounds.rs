@@ -5,9 +5,11 @@ use std::time::Duration;
 /// A tick that is at most this old is on time, and is enqueued under every catch-up policy.
 pub const GRACE: Duration = Duration::from_secs(30);
 
-/// The number of stored schedules at which no more can be added at run time. Every node reads all
-/// schedules after each change.
-pub const SCHEDULES_MAX: usize = 1_000;
+/// The maximum number of schedules on a page of a list.
+pub const PAGE_MAX: u32 = 1_000;
+
+/// The number of schedules that the overview examines, out of those that may need attention.
+pub const ALERTS_MAX: u32 = 200;
 
 /// The polling interval that is used instead of `POLL_EVERY` while the
 /// store has no schedule.

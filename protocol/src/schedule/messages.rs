@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::record::ScheduleDefinition;
 use super::ticks::{CatchUp, Timetable};
-use crate::id::NodeId;
+use crate::id::{NodeId, Tenant};
 use crate::job::JobSpec;
 use crate::membership::hash_ring::HashRing;
 use crate::store::{
@@ -17,9 +17,11 @@ pub trait ScheduleEvaluator {
     /// The type that computes the tick times of a schedule definition.
     type Timetable: Timetable;
 
-    /// Returns the ticks of `definition`, or `None` if this node cannot evaluate it. The scheduler
-    /// calls this once per change of a definition.
-    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Self::Timetable>;
+    /// Returns the ticks of `definition`, or the reason why this node cannot evaluate it.
+    ///
+    /// # Errors
+    /// Fails for a cron expression or time zone that this node does not know.
+    fn timetable(&self, definition: &ScheduleDefinition) -> Result<Self::Timetable, String>;
 
     /// Creates the job for the tick or trigger at `at_ms`, or returns `None` if that fails. The
     /// scheduler replaces the job's id, origin and due time.
@@ -34,7 +36,7 @@ pub enum Input {
     /// Replaces the schedules that the node declares in its settings. The scheduler applies them
     /// the next time it reads the store.
     Reload(Vec<ScheduleDefinition>),
-    /// Starts a sweep (one pass over the due and edited schedules), unless one is in progress.
+    /// Starts a sweep (one pass over the declared schedules and a page of the other due ones), unless one is in progress.
     Sweep,
     /// The response to [`ScheduleCall::Read`].
     Read(StoreResult<Schedules>),
@@ -68,13 +70,13 @@ pub enum Effect {
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Warning {
-    /// The record under `key` cannot be decoded.
-    Unreadable { key: String },
+    /// This node cannot decode or evaluate the record under `key`.
+    Unusable { key: String, reason: String },
     /// The schedule's catch-up policy has skipped the ticks from `first_ms` to `last_ms`.
-    Skipped { name: String, first_ms: u64, last_ms: u64, catch_up: CatchUp },
+    Skipped { tenant: Tenant, name: String, first_ms: u64, last_ms: u64, catch_up: CatchUp },
     /// The clock was set back by hours, so the schedule continues from the current time. Its ticks
     /// had been handled up to `last_ms`.
-    Rewound { name: String, last_ms: u64 },
+    Rewound { tenant: Tenant, name: String, last_ms: u64 },
     /// A pass over the schedules has failed. Only the first of consecutive failures is reported.
     Failed(StoreError),
 }

@@ -2,6 +2,7 @@
 //!
 //! - [`ticks`] decides which ticks to enqueue and which to skip.
 //! - [`record`] is the stored state of a schedule, and decides between conflicting definitions.
+//! - [`key`] identifies a schedule by its tenant, name and handler.
 //! - [`pace`] spreads the nodes' reads of the store over time.
 //! - [`Scheduler`] is the state machine that applies these rules on each node.
 //!
@@ -12,6 +13,8 @@
 //! milliseconds since the Unix epoch.
 
 pub mod bounds;
+mod due;
+pub mod key;
 pub mod messages;
 pub mod pace;
 pub mod record;

@@ -7,10 +7,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ticks::{CatchUp, TickPlan};
-use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
+use super::bounds::GRACE;
+use super::key;
+use super::pace::ms;
+use super::ticks::{CatchUp, TickPlan, Timetable, job_id};
+use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Due, JobSpec, schedule_origin};
-use crate::store::{Insert, NewJob, ScheduleRow, SwapSchedule};
+use crate::store::{Insert, NewJob, ScheduleIndex, ScheduleRow, SwapSchedule};
 
 /// Where a schedule is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,10 @@ pub enum ScheduleSource {
 /// The definition of a schedule: its job and its timing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleDefinition {
+    /// The tenant of the stored job, or the default tenant if a function creates the job. It is stored
+    /// in the row's key.
+    #[serde(skip, default = "Tenant::default_tenant")]
+    pub tenant: Tenant,
     /// The name of the schedule.
     pub name: String,
     /// The handler of its jobs.
@@ -45,16 +52,9 @@ pub struct ScheduleDefinition {
 }
 
 impl ScheduleDefinition {
-    /// Returns the key of the schedule's row. It includes the handler, because different programs
-    /// of one mesh may use the same name for different jobs.
+    /// Returns the [key](mod@key) of the schedule's row.
     pub fn key(&self) -> String {
-        format!("{} {}", self.handler, self.name.replace('\\', r"\\").replace('\0', r"\0"))
-    }
-
-    /// Splits a schedule's row key into the handler and the name, to identify a row whose record is
-    /// unreadable. Backslashes in the name stay escaped.
-    pub fn split_key(key: &str) -> (&str, &str) {
-        key.split_once(' ').unwrap_or(("", key))
+        key::join(&self.tenant, &self.name, &self.handler)
     }
 }
 
@@ -92,20 +92,30 @@ pub enum TickOutcome {
     Invalid,
 }
 
-/// Builds a compare-and-swap request that replaces the schedule's row at version `expected` with
-/// `record`, and inserts `jobs`. If `record` is `None`, the request removes the row.
+/// Builds a compare-and-swap request that replaces the row `stored` with `record`, and inserts `jobs`.
+/// If `record` is `None`, the request removes the row. `timetable` is `None` if this process cannot
+/// evaluate the record.
 pub fn edit(
     key: String,
-    expected: Option<i64>,
+    stored: Option<&ScheduleRow>,
     version: i64,
     record: Option<&ScheduleRecord>,
+    timetable: Option<&dyn Timetable>,
     jobs: Vec<NewJob>,
 ) -> SwapSchedule {
+    let index = record.map_or_default(|record| record.index(timetable));
+    let is_edit = index.is_declared || stored.is_some_and(|row| row.index.is_declared);
     let record = record.map(|it| serde_json::to_string(it).expect("a record has only JSON types"));
     // This owner has no lease, so the store announces the jobs to all nodes.
     let owner = Owner { node: schedule_origin(), generation: Generation::default() };
     let insert = (!jobs.is_empty()).then_some(Insert { owner, jobs });
-    SwapSchedule { key, expected, version, record, is_edit: true, insert }
+    let expected = stored.map(|row| row.version);
+    SwapSchedule { key, expected, version, record, index, is_edit, insert }
+}
+
+/// Builds a compare-and-swap request that removes `row`.
+pub fn removal(row: &ScheduleRow, version: i64) -> SwapSchedule {
+    edit(row.key.clone(), Some(row), version, None, None, Vec::new())
 }
 
 /// A schedule as the store keeps it, in JSON.
@@ -132,12 +142,50 @@ pub struct ScheduleRecord {
     /// The latest manual triggers that came with a request id, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<(String, ScheduleRun)>,
+    /// The job ids of the ticks after this time depend on the tenant. Earlier ticks keep the ids that
+    /// release 0.1 gave them. `None` if the record has not advanced since that release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_ids_ms: Option<u64>,
 }
 
 impl ScheduleRecord {
     /// Decodes a row. Returns `None` if a later release or a manual edit has made it unreadable.
     pub fn decode(row: &ScheduleRow) -> Option<Self> {
-        serde_json::from_str(&row.record).ok()
+        let mut record: Self = serde_json::from_str(&row.record).ok()?;
+        record.definition.tenant = key::split(&row.key).0.parse().ok()?;
+        Some(record)
+    }
+
+    /// Returns the columns by which the store finds this record.
+    fn index(&self, timetable: Option<&dyn Timetable>) -> ScheduleIndex {
+        let is_declared = self.definition.source != ScheduleSource::Added;
+        let is_running = self.paused_ms.is_none();
+        // Without a timetable, make the schedule due, so that a node that can evaluate it rewrites it.
+        let next_ms = timetable.map_or(Some(self.cursor_ms), |it| it.after(self.cursor_ms));
+        let last_run_ms = self.last_run.iter().chain(&self.duplicate).map(|run| run.at_ms).max();
+        let skipped_ms = self.last_skipped_ms.filter(|skipped| Some(*skipped) > last_run_ms);
+        let overdue_ms = next_ms.filter(|_| timetable.is_some()).map(|next| next + ms(GRACE));
+        let next_ms = next_ms.filter(|_| is_running);
+        ScheduleIndex {
+            name: key::escape(&self.definition.name),
+            is_declared,
+            due_ms: self.trigger.map(|_| 0).or(next_ms).filter(|_| !is_declared),
+            cursor_ms: next_ms.filter(|_| !is_declared).map(|_| self.cursor_ms),
+            alert_ms: is_running.then(|| skipped_ms.or(overdue_ms).unwrap_or(self.cursor_ms)),
+        }
+    }
+
+    /// Returns the id of the job of the tick at `tick_ms`.
+    pub fn tick_job(&self, tick_ms: u64) -> JobId {
+        let ScheduleDefinition { tenant, name, handler, .. } = &self.definition;
+        if *tenant == Tenant::default_tenant()
+            || tick_ms <= self.tenant_ids_ms.unwrap_or(self.cursor_ms)
+        {
+            job_id(handler.as_str(), name, tick_ms)
+        } else {
+            // No handler's name contains a line break, so this differs from every id above.
+            job_id(&format!("{handler}\n{tenant}"), name, tick_ms)
+        }
     }
 
     /// Creates a schedule, or redefines `stored`. Past ticks of a new timetable are never enqueued.
@@ -154,6 +202,7 @@ impl ScheduleRecord {
                 last_skipped_ms: None,
                 duplicate: None,
                 requests: Vec::new(),
+                tenant_ids_ms: Some(0),
             };
         };
         let old = &stored.definition;
@@ -223,11 +272,8 @@ impl ScheduleRecord {
     /// ticks, then any manual trigger. The caller must [settle](Self::settle) the runs in this
     /// order, and must settle at least the first run.
     pub fn apply(&mut self, plan: Option<&TickPlan>) -> Vec<ScheduleRun> {
-        let ScheduleDefinition { name, handler, .. } = &self.definition;
-        let run = |&at_ms| ScheduleRun {
-            at_ms,
-            job: super::ticks::job_id(handler.as_str(), name, at_ms),
-        };
+        self.tenant_ids_ms.get_or_insert(self.cursor_ms);
+        let run = |&at_ms| ScheduleRun { at_ms, job: self.tick_job(at_ms) };
         let ticks = plan.iter().flat_map(|plan| &plan.ticks);
         let runs = ticks.map(run).chain(self.trigger).collect();
         if let Some(plan) = plan {
@@ -258,6 +304,7 @@ mod tests {
 
     fn definition(cron: &str, source: ScheduleSource) -> ScheduleDefinition {
         ScheduleDefinition {
+            tenant: Tenant::default_tenant(),
             name: "nightly".into(),
             handler: HandlerName::new("report").unwrap(),
             cron: cron.into(),
@@ -314,6 +361,26 @@ mod tests {
         assert_eq!((record.cursor_ms, record.trigger), (30, None));
         assert_eq!((record.last_run, record.last_skipped_ms), (Some(runs[0]), Some(30)));
         assert_eq!(record.duplicate, Some(ScheduleRun { at_ms: 15, job: runs[0].job }));
+    }
+
+    #[test]
+    fn tenants_get_different_job_ids_except_for_the_ticks_before_the_upgrade() {
+        let of = |tenant: &str| {
+            let tenant = tenant.parse().unwrap();
+            let definition = ScheduleDefinition { tenant, ..definition("", ScheduleSource::Added) };
+            ScheduleRecord::define(None, &definition, 10)
+        };
+        let released_id = |tick_ms| job_id("report", "nightly", tick_ms);
+        assert_eq!(of("default").tick_job(20), released_id(20));
+        assert_ne!(of("acme").tick_job(20), released_id(20));
+        assert_ne!(of("acme").tick_job(20), of("zeta").tick_job(20));
+
+        let mut upgraded = ScheduleRecord { tenant_ids_ms: None, ..of("acme") };
+        let runs =
+            upgraded.apply(Some(&TickPlan { skipped: None, ticks: vec![20], cursor_ms: 20 }));
+        upgraded.settle(runs[0], TickOutcome::Enqueued);
+        assert_eq!([runs[0].job, upgraded.tick_job(20)], [of("acme").tick_job(20); 2]);
+        assert_eq!(upgraded.tick_job(10), released_id(10));
     }
 
     #[test]

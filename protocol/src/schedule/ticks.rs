@@ -114,7 +114,12 @@ pub struct TickPlan {
 
 /// Returns `true` if the clock was set back so far that the cursor has to be reset.
 pub fn is_rewound(cursor_ms: u64, now_ms: u64) -> bool {
-    cursor_ms.saturating_sub(now_ms) > ms(CLOCK_STEP_MAX)
+    cursor_ms > cursor_limit_ms(now_ms)
+}
+
+/// Returns the latest cursor that is not reset at `now_ms`.
+pub(super) fn cursor_limit_ms(now_ms: u64) -> u64 {
+    now_ms.saturating_add(ms(CLOCK_STEP_MAX))
 }
 
 /// Plans the ticks after `cursor_ms` and up to `now_ms`.
@@ -156,8 +161,8 @@ pub fn plan(
     TickPlan { skipped, cursor_ms: ticks.last().copied().unwrap_or(from), ticks }
 }
 
-/// Returns the id of a tick's job. Stores hold jobs with these ids, which prevent duplicates, so
-/// the derivation must never change.
+/// Returns the id of a tick's job in the default tenant. Stores hold jobs with these ids, which prevent
+/// duplicates, so the derivation must never change.
 pub fn job_id(handler: &str, name: &str, tick_ms: u64) -> JobId {
     let hash = xxh3_128(format!("{tick_ms} {handler} {name}").as_bytes()).to_be_bytes();
     let mut random = [0; 10];

@@ -58,7 +58,9 @@ pub use self::jobs::prerequisites::{PrerequisitePage, ReadPrerequisites};
 pub use self::jobs::queues::*;
 pub use self::jobs::retention::requests::{Prune, Shrink};
 pub use self::jobs::retry::{CancelledDependants, CheckRetry, ReadBursts, RetryJobs};
-pub use self::jobs::schedules::{ReadSchedules, ScheduleRow, Schedules, SwapSchedule, Swapped};
+pub use self::jobs::schedules::{
+    ReadSchedules, ScheduleIndex, ScheduleRow, ScheduleSelection, Schedules, SwapSchedule, Swapped,
+};
 pub use self::jobs::transfer::{Readopt, Release, Retake, Transfer, Transferred};
 pub use self::jobs::update::{CheckUpdate, JobUpdate, UpdateJobs};
 pub use self::limits::pauses::{ListPauses, PauseGate};

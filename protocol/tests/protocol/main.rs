@@ -8,6 +8,8 @@ mod pass_board;
 mod pass_heap;
 mod pass_loom;
 #[cfg(feature = "sim")]
+mod schedule_backlog;
+#[cfg(feature = "sim")]
 mod simulation;
 mod transport;
 mod wire;

@@ -3,12 +3,12 @@
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::Schedule;
 use crate::cli::database::Database;
 use crate::cli::database::PayloadKeyArgs;
 use crate::cli::jobs::flags::JobFlags;
 use crate::jobs::HandlerName;
-use crate::periodic::CatchUp;
+use crate::periodic::{CatchUp, ScheduleName};
+use crate::{Schedule, Tenant};
 
 #[derive(Args, Clone, Debug)]
 #[command(
@@ -29,6 +29,10 @@ pub(crate) struct SchedulesArgs {
     #[command(subcommand)]
     pub(super) change: Option<ScheduleCommand>,
 
+    /// List only the schedules of this tenant
+    #[arg(long, value_name = "NAME")]
+    pub(super) tenant: Option<Tenant>,
+
     /// Job database: a SQLite file, or a PostgreSQL URL such as postgres://user@host/database [default: the
     /// value of MESHWORK_STORE if set, otherwise meshwork.db]
     #[arg(long, global = true, value_name = "FILE|URL")]
@@ -44,7 +48,7 @@ pub(crate) struct SchedulesArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ScheduleCommand {
-    /// Add a schedule, or replace the one with this name
+    /// Add a schedule, or replace its tenant's schedule with this name
     Add(Box<AddArgs>),
     /// Stop enqueueing a schedule's jobs, on all nodes
     Pause(Named),
@@ -59,7 +63,17 @@ pub(super) enum ScheduleCommand {
 #[derive(Args, Clone, Debug)]
 pub(super) struct Named {
     /// Name of the schedule
-    pub(super) name: String,
+    name: String,
+
+    /// Tenant of the schedule; required if several tenants use the name
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<Tenant>,
+}
+
+impl Named {
+    pub(super) fn schedule(&self) -> ScheduleName {
+        ScheduleName { tenant: self.tenant.clone(), name: self.name.clone() }
+    }
 }
 
 #[derive(Args, Clone, Debug)]

@@ -8,28 +8,39 @@ use std::process::ExitCode;
 use meshwork_actors::admin::Admin;
 use serde_json::json;
 
-use self::args::{Named, ScheduleCommand, SchedulesArgs};
+use self::args::{ScheduleCommand, SchedulesArgs};
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::show;
 use crate::cli::{hints, output};
-use crate::periodic::ScheduleChangeError;
 use crate::periodic::admin::{ScheduleAdmin, Triggered};
 use crate::periodic::template::Template;
+use crate::periodic::{ScheduleChangeError, ScheduleName};
 
 /// Lists the schedules, or applies the change that the arguments name.
 pub(crate) fn run(args: &SchedulesArgs) -> ExitCode {
     database::with_admin(args.keys.on(args.db.as_ref()), async |admin| {
         let schedules = ScheduleAdmin(admin.store());
         if let Some(change) = &args.change {
+            if args.tenant.is_some() {
+                return Err(
+                    "put --tenant after the command, as in `schedules pause NAME --tenant acme`"
+                        .into(),
+                );
+            }
             let Err(error) = apply(schedules, change, args.json).await else {
                 return Ok(ExitCode::SUCCESS);
             };
-            let Some(ScheduleChangeError::Unknown(name)) = error.downcast_ref() else {
-                return Err(error);
-            };
-            return Err(hints::explain(admin, name, error.to_string()).await.into());
+            return Err(match error.downcast_ref() {
+                Some(ScheduleChangeError::Unknown(name)) => {
+                    hints::explain(admin, name, error.to_string()).await.into()
+                }
+                Some(ScheduleChangeError::Ambiguous { .. }) => {
+                    format!("{error} with --tenant").into()
+                }
+                _ => error,
+            });
         }
-        let all = schedules.list().await?;
+        let all = schedules.list(args.tenant.as_ref()).await?;
         show::list(&all, args.json, "there are no schedules", || table::render(&all))
     })
 }
@@ -43,48 +54,49 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &ScheduleCommand, json: bool) -
             let job = Template::parse(&serde_json::to_string(&add.job)?);
             let job = job.map_err(ScheduleChangeError::BadJob)?;
             (
-                &add.name,
+                ScheduleName::of(&job.tenant, &add.name),
                 "added",
                 admin.add(&add.name, &schedule.catch_up(add.catch_up)?, job).await?,
             )
         }
-        ScheduleCommand::Pause(Named { name }) => {
-            (name, "paused", admin.set_paused(name, true).await?)
+        ScheduleCommand::Pause(it) => {
+            (it.schedule(), "paused", admin.set_paused(&it.schedule(), true).await?)
         }
-        ScheduleCommand::Resume(Named { name }) => {
-            (name, "resumed", admin.set_paused(name, false).await?)
+        ScheduleCommand::Resume(it) => {
+            (it.schedule(), "resumed", admin.set_paused(&it.schedule(), false).await?)
         }
-        ScheduleCommand::Remove(Named { name }) => {
-            if !admin.remove(name).await? {
-                return Err(ScheduleChangeError::Unknown(name.clone()).into());
+        ScheduleCommand::Remove(it) => {
+            let name = it.schedule();
+            if !admin.remove(&name).await? {
+                return Err(ScheduleChangeError::Unknown(name.name).into());
             }
             // The removal is committed, so a failure of this check is not a failure of the command.
-            let all = admin.list().await.unwrap_or_default();
-            let kept = all.iter().filter(|it| it.name == *name).map(|it| it.handler.as_str());
+            let (_, kept, _) = admin.named(&name).await.unwrap_or_default();
+            let kept = kept.iter().map(|it| it.definition.handler.as_str());
             let kept = kept.collect::<Vec<_>>().join(", ");
             if !kept.is_empty() {
                 rest = format!(", except for the handler {kept}, which a running node declares");
             }
             (name, "removed", true)
         }
-        ScheduleCommand::Trigger(Named { name }) => return trigger(admin, name, json).await,
+        ScheduleCommand::Trigger(it) => return trigger(admin, &it.schedule(), json).await,
     };
     Admin::new(admin.0, None).mark(has_changed, format!("schedule {name} is {state}")).await;
     output::out(&if json {
-        json!({ "name": name, "changed": has_changed }).to_string()
+        json!({ "name": name.name, "changed": has_changed }).to_string()
     } else {
         format!("{name} is {state}{}", if has_changed { &rest } else { " (no change)" })
     });
     Ok(())
 }
 
-async fn trigger(admin: ScheduleAdmin<'_>, name: &str, json: bool) -> Fallible<()> {
+async fn trigger(admin: ScheduleAdmin<'_>, name: &ScheduleName, json: bool) -> Fallible<()> {
     let triggered = admin.trigger(name, async {}).await?;
     Admin::new(admin.0, None).mark_job(true, format!("schedule {name} was triggered")).await;
     let id = triggered.job();
     let outcome = triggered.outcome();
     output::out(&if json {
-        json!({ "name": name, "id": id, "outcome": outcome }).to_string()
+        json!({ "name": name.name, "id": id, "outcome": outcome }).to_string()
     } else {
         id.to_string()
     });

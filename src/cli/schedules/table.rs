@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::Tenant;
 use crate::cli::text::{new_table, push};
 use crate::periodic::cron::time_zone;
 use crate::periodic::{ScheduleSource, ScheduleStatus};
@@ -10,31 +11,35 @@ use crate::periodic::{ScheduleSource, ScheduleStatus};
 /// Returns the table, followed by a line for each schedule that needs attention.
 pub(super) fn render(schedules: &[ScheduleStatus]) -> String {
     let (mut table, mut notes) = (new_table(), Vec::new());
-    table.set_header(["schedule", "handler", "cron", "catch-up", "from", "last run", "next run"]);
+    table.set_header([
+        "schedule", "tenant", "handler", "cron", "catch-up", "from", "last run", "next run",
+    ]);
     for it in schedules {
         let zone = time_zone(&it.zone).unwrap_or(TimeZone::UTC);
         let (name, time) = (it.name.escape_debug().to_string(), |ms| local(ms, &zone));
+        let is_default = it.tenant == Tenant::default_tenant();
+        let of = if is_default { name.clone() } else { format!("tenant {}, {name}", it.tenant) };
         if let Some(error) = &it.error {
-            notes.push(format!("{name}: cannot tick: {}", error.escape_debug()));
+            notes.push(format!("{of}: cannot tick: {}", error.escape_debug()));
         }
         if let Some(warning) = &it.warning {
-            notes.push(format!("{name}: warning: {warning}"));
+            notes.push(format!("{of}: warning: {warning}"));
         }
         if it.undeclared {
-            notes.push(format!("{name}: no running node declares it"));
+            notes.push(format!("{of}: no running node declares it"));
         }
         if let Some(ms) = it.overdue_ms {
-            notes.push(format!("{name}: overdue since {}", time(ms)));
+            notes.push(format!("{of}: overdue since {}", time(ms)));
         }
         if let Some(ms) = it.last_skipped_ms {
-            notes.push(format!("{name}: last skipped the tick of {}", time(ms)));
+            notes.push(format!("{of}: last skipped the tick of {}", time(ms)));
         }
         if let Some(ms) = it.duplicate_ms {
             let reason = "an unfinished job had its unique key";
-            notes.push(format!("{name}: enqueued nothing at {}, because {reason}", time(ms)));
+            notes.push(format!("{of}: enqueued nothing at {}, because {reason}", time(ms)));
         }
         if it.triggered_ms.is_some() {
-            notes.push(format!("{name}: triggered, and waiting for a node to enqueue the job"));
+            notes.push(format!("{of}: triggered, and waiting for a node to enqueue the job"));
         }
         let source = match it.source {
             ScheduleSource::Code => "code",
@@ -44,6 +49,7 @@ pub(super) fn render(schedules: &[ScheduleStatus]) -> String {
         let no_next = if it.paused_ms.is_some() { "paused" } else { "none" };
         table.add_row([
             name,
+            it.tenant.to_string(),
             it.handler.to_string(),
             if it.zone == "UTC" { it.cron.clone() } else { format!("{} ({})", it.cron, it.zone) },
             it.catch_up.to_string(),

@@ -253,7 +253,7 @@ async fn count(
     Ok(Some((census, shared)))
 }
 
-/// Adds the schedules that have missed a tick. A store has at most 1,000 schedules.
+/// Adds the schedules that have missed a tick.
 #[cfg(feature = "periodic")]
 async fn with_schedules(
     store: &StoreHandle,

@@ -44,7 +44,7 @@ impl Mesh {
     pub async fn idle_for(&self, horizon: Duration) {
         let idle = async {
             #[cfg(feature = "periodic")]
-            self.sweep_schedules(None).await;
+            self.enqueue_due_ticks().await;
             drop(self.pruner().clone().wait_for(|it| !it.is_in_first_round()).await);
             let mut watch = IdleWatch::new(horizon);
             // Retry silently after a store error, because the lease keeper already reports such

@@ -358,6 +358,14 @@ impl Mesh {
         }
     }
 
+    /// Waits until the scheduler has enqueued all due ticks.
+    #[cfg(feature = "periodic")]
+    pub(crate) async fn enqueue_due_ticks(&self) {
+        if let Some(scheduler) = self.0.scheduler.get() {
+            scheduler.sweep_all().await;
+        }
+    }
+
     /// Returns the store, for requests that bypass the node's actors.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store

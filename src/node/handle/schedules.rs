@@ -2,18 +2,20 @@
 
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
-use meshwork_protocol::id::JobId;
+use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::store::StoreError;
 
 use crate::node::handle::mesh::Mesh;
 use crate::periodic::admin::ScheduleAdmin;
 use crate::periodic::cron::Schedule;
 use crate::periodic::error::ScheduleChangeError;
+use crate::periodic::query::{ScheduleCursor, ScheduleName, SchedulePage};
 use crate::periodic::status::ScheduleStatus;
 use crate::periodic::template::Template;
 
 impl Mesh {
-    /// Returns all schedules of the mesh, ordered by name, with their last and next runs.
+    /// Returns all schedules of the mesh, ordered by name, with their last and next runs. If there
+    /// can be many, use [`schedule_page`](Self::schedule_page).
     ///
     /// # Errors
     ///
@@ -32,15 +34,32 @@ impl Mesh {
     /// # }
     /// ```
     pub async fn schedules(&self) -> Result<Vec<ScheduleStatus>, StoreError> {
-        ScheduleAdmin(self.store()).list().await
+        ScheduleAdmin(self.store()).list(None).await
+    }
+
+    /// Returns a page of the schedules of `tenant`, or of all tenants, ordered by tenant and name.
+    ///
+    /// Pass `None` as the `cursor` of the first page, and then each page's `next`. `max` is clamped to
+    /// the range from 1 to 1,000. The cost does not depend on the number of other schedules.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError`] if the store cannot be read.
+    pub async fn schedule_page(
+        &self,
+        tenant: Option<&Tenant>,
+        cursor: Option<ScheduleCursor>,
+        max: usize,
+    ) -> Result<SchedulePage, StoreError> {
+        ScheduleAdmin(self.store()).page(tenant, cursor, max).await
     }
 
     /// Stores a schedule that enqueues a copy of `job` at each tick, until it is removed.
     ///
-    /// The schedule survives restarts, and any node with the `periodic` feature runs it. The new
-    /// schedule replaces a previously added schedule of the same name, and stays paused if the old
-    /// schedule was paused. Returns `false` if the schedule already existed in this form, so it is
-    /// safe to call this at every start.
+    /// The schedule belongs to the job's tenant. It survives restarts, and any node with the `periodic`
+    /// feature runs it. It replaces that tenant's added schedule of the same name, and stays paused if
+    /// the old schedule was paused. Returns `false` if the schedule already existed in this form, so it
+    /// is safe to call this at every start.
     ///
     /// Each copy gets its own id and is due at its tick, regardless of the id and due time of
     /// `job`.
@@ -48,7 +67,7 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`ScheduleChangeError`] if `name` is not 1 to 64 bytes of visible text, if a running
-    /// node declares that name, or if the store has 1,000 schedules or fails. The job must not
+    /// node declares that name, or if the store fails. The job must not
     /// exceed 16 KiB as JSON, wait for other jobs, or expire at a fixed time. A cron step that
     /// exceeds its field's range, such as `*/90` for minutes, is refused unless the stored schedule
     /// already has the same expression.
@@ -68,7 +87,7 @@ impl Mesh {
     ///
     /// # async fn add(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
     /// let job = Enqueue::new(&Report).tenant("acme");
-    /// mesh.add_schedule("acme-report", Schedule::cron("0 6 * * MON")?, job).await?;
+    /// mesh.add_schedule("weekly-report", Schedule::cron("0 6 * * MON")?, job).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -95,12 +114,13 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`ScheduleChangeError::Declared`] if running nodes declare every schedule of this
-    /// name in their code or settings, or [`ScheduleChangeError::Store`] if the store fails.
+    /// name in their code or settings, [`ScheduleChangeError::Ambiguous`] if `name` needs a tenant, or
+    /// [`ScheduleChangeError::Store`] if the store fails.
     pub async fn remove_schedule(
         &self,
-        name: impl AsRef<str>,
+        name: impl Into<ScheduleName>,
     ) -> Result<bool, ScheduleChangeError> {
-        ScheduleAdmin(self.store()).remove(name.as_ref()).await
+        ScheduleAdmin(self.store()).remove(&name.into()).await
     }
 
     /// Pauses a schedule on all nodes, and returns `false` if it was already paused.
@@ -110,7 +130,7 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// Returns [`ScheduleChangeError`] if there is no such schedule or the store fails.
+    /// Returns [`ScheduleChangeError`] if `name` does not identify a schedule, or the store fails.
     ///
     /// # Examples
     ///
@@ -123,8 +143,11 @@ impl Mesh {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn pause_schedule(&self, name: impl AsRef<str>) -> Result<bool, ScheduleChangeError> {
-        ScheduleAdmin(self.store()).set_paused(name.as_ref(), true).await
+    pub async fn pause_schedule(
+        &self,
+        name: impl Into<ScheduleName>,
+    ) -> Result<bool, ScheduleChangeError> {
+        ScheduleAdmin(self.store()).set_paused(&name.into(), true).await
     }
 
     /// Resumes a schedule with its next tick, and returns `false` if it was not paused. The ticks
@@ -132,12 +155,12 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// Returns [`ScheduleChangeError`] if there is no such schedule or the store fails.
+    /// Returns [`ScheduleChangeError`] if `name` does not identify a schedule, or the store fails.
     pub async fn resume_schedule(
         &self,
-        name: impl AsRef<str>,
+        name: impl Into<ScheduleName>,
     ) -> Result<bool, ScheduleChangeError> {
-        self.applied(ScheduleAdmin(self.store()).set_paused(name.as_ref(), false).await).await
+        self.applied(ScheduleAdmin(self.store()).set_paused(&name.into(), false).await).await
     }
 
     /// Runs a schedule once more, even if it is paused, and returns the id of the new job. If an
@@ -151,14 +174,14 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// Returns [`ScheduleChangeError`] if there is no such schedule, if the node fails to create the
-    /// job, or if the store fails.
+    /// Returns [`ScheduleChangeError`] if `name` does not identify a schedule, if the node fails to
+    /// create the job, or if the store fails.
     pub async fn trigger_schedule(
         &self,
-        name: impl AsRef<str>,
+        name: impl Into<ScheduleName>,
     ) -> Result<JobId, ScheduleChangeError> {
         let admin = ScheduleAdmin(self.store());
-        Ok(admin.trigger(name.as_ref(), self.sweep_schedules(None)).await?.job())
+        Ok(admin.trigger(&name.into(), self.sweep_schedules(None)).await?.job())
     }
 
     /// Lets this node act on a successful change without waiting for its next poll.

@@ -24,28 +24,38 @@ mod disabled {
 mod enabled {
     use meshwork_protocol::classify;
     use meshwork_protocol::redaction::Redacted;
-    use meshwork_protocol::schedule::bounds::REQUEST_ID_BYTES_MAX;
+    use meshwork_protocol::schedule::bounds::{PAGE_MAX, REQUEST_ID_BYTES_MAX};
     use serde_json::json;
 
     use crate::periodic::admin::{ScheduleAdmin, Triggered};
     use crate::periodic::error::ScheduleChangeError;
+    use crate::periodic::query::{ScheduleName, SchedulePage};
     use crate::periodic::status::ScheduleStatus;
     use crate::web::api::request::{ApiRequest, ApiResult, ok};
     use crate::web::error::ApiError;
 
     classify! { ScheduleStatus:
         public(
-            name, handler, cron, zone, catch_up, source, undeclared, paused_ms, last_run_ms, last_job,
+            tenant, name, handler, cron, zone, catch_up, source, undeclared, paused_ms, last_run_ms, last_job,
             duplicate_ms, next_run_ms, last_skipped_ms, overdue_ms, triggered_ms, warning,
         ),
         options => options(handler.as_str()),
         error => error(),
     }
 
-    pub(in crate::web::api) async fn list(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
-        let schedules =
-            page.look_up(async |admin| Ok(ScheduleAdmin(admin.store()).list().await?)).await?;
-        ok(page.redact(schedules).view(|all| json!({ "schedules": all })))
+    classify! { SchedulePage: public(next), schedules => nested() }
+
+    pub(in crate::web::api) async fn list(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
+        let (tenant, cursor) = (query.text("tenant")?, query.text("cursor")?);
+        let max = query.number("limit", 1..=PAGE_MAX as usize)?.unwrap_or(PAGE_MAX as usize);
+        let found = page.look_up(async move |admin| {
+            Ok(ScheduleAdmin(admin.store()).page(Option::as_ref(&tenant), cursor, max).await?)
+        });
+        ok(page.redact(found.await?))
+    }
+
+    fn target(call: &ApiRequest) -> Result<ScheduleName, ApiError> {
+        Ok(ScheduleName { tenant: call.query.text("tenant")?, name: call.name()? })
     }
 
     pub(in crate::web::api) async fn pause(call: ApiRequest) -> ApiResult {
@@ -57,7 +67,7 @@ mod enabled {
     }
 
     async fn set_paused(call: ApiRequest, is_paused: bool) -> ApiResult {
-        let name: String = call.name()?;
+        let name = target(&call)?;
         let set = ScheduleAdmin(call.page.source.store()).set_paused(&name, is_paused).await;
         let has_changed = set.map_err(refusal)?;
         wake_node(&call).await;
@@ -66,7 +76,7 @@ mod enabled {
     }
 
     pub(in crate::web::api) async fn trigger(call: ApiRequest) -> ApiResult {
-        let name: String = call.name()?;
+        let name = target(&call)?;
         let admin = ScheduleAdmin(call.page.source.store());
         let id = call.query.text::<String>("request_id")?;
         if id.as_ref().is_some_and(|id| id.len() > REQUEST_ID_BYTES_MAX) {
@@ -107,6 +117,7 @@ mod enabled {
         match error {
             ScheduleChangeError::Store(error) => error.into(),
             ScheduleChangeError::Unknown(_) => ApiError::not_found(error.to_string()),
+            ScheduleChangeError::Ambiguous { .. } => ApiError::bad("tenant", error),
             _ => ApiError::conflict(error.to_string()),
         }
     }

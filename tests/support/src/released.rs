@@ -167,6 +167,55 @@ pub fn check_store(name: &str, db: &str, schedules: &[&str]) {
     store.assert_has_only_the_listed_jobs();
 }
 
+/// Returns the keys and records of schedules as release 0.1.4 writes them. The first has handled the
+/// tick of 2020, and its job has text that looks like another tenant or that PostgreSQL cannot parse.
+pub fn released_schedules() -> [(&'static str, String); 3] {
+    let record = |name: &str, source: &str, job: Option<&str>| {
+        let definition = serde_json::json!({
+            "name": name, "handler": "old", "cron": "0 0 0 1 1 * 2020-2022", "zone": "UTC",
+            "catch_up": "all:9", "source": source, "job": job,
+        });
+        serde_json::json!({ "definition": definition, "cursor_ms": 1_577_836_800_000_u64 })
+            .to_string()
+    };
+    let job =
+        r#"{"handler":"old","arguments":{"tenant":"\u0000\ud83d\ude00"},"tenant":"a\\u0000é"}"#;
+    [
+        ("old report", record("report", "added", Some(job))),
+        (r"old in code\0", record("in code\0", "code", None)),
+        ("old damaged", "{".into()),
+    ]
+}
+
+/// Upgrades a store that has the [`released_schedules`], and checks that they continue.
+///
+/// # Panics
+///
+/// Panics if a schedule is lost or has the wrong tenant, or if a tick is lost or repeated.
+pub fn check_schedules(db: &str) {
+    const TENANT: &str = r"a\u0000é";
+    let store = Store { sandbox: Sandbox::default(), db, listed: &[] };
+    store.json(&["migrate"]);
+    let listed = store.json(&["schedules"]);
+    let listed = listed.iter().map(|it| (text(it, "tenant"), text(it, "name"), text(it, "source")));
+    assert_eq!(
+        Vec::from_iter(listed),
+        [
+            ("default", "damaged", "added"),
+            ("default", "in code\0", "code"),
+            (TENANT, "report", "added"),
+            ("default", "yearly", "added")
+        ]
+    );
+    let mut node = store.node("a", &["--slots=0", "--lease-term=1h"]);
+    let is_done = |it: &Value| it["last_run_ms"] == 1_640_995_200_000_u64;
+    node.wait_until("the schedule catches up", |_| {
+        is_done(&store.json(&["schedules", "--tenant", TENANT])[0])
+    });
+    assert_eq!(store.ids(&["--handler", "old"]).len(), 2, "the ticks of 2021 and 2022");
+    assert_eq!(store.json(&["schedules", "pause", "report"])[0]["changed"], true);
+}
+
 struct Store<'a> {
     sandbox: Sandbox,
     db: &'a str,

@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use meshwork::admin::{JobQuery, JobState};
 use meshwork::monitoring::AttentionKind;
-use meshwork::periodic::{CatchUp, ScheduleChangeError, ScheduleStatus};
+use meshwork::periodic::{CatchUp, ScheduleChangeError, ScheduleName, ScheduleStatus};
 use meshwork::prelude::*;
-use meshwork::{JobId, Schedule};
-use meshwork_protocol::schedule::ScheduleRecord;
-use meshwork_protocol::schedule::record::edit;
+use meshwork::{JobId, Schedule, Tenant};
+use meshwork_protocol::schedule::key;
+use meshwork_protocol::schedule::record::removal;
 use meshwork_protocol::schedule::ticks::job_id;
 use meshwork_protocol::store::{Prune, ReadSchedules, SwapSchedule, Swapped};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,9 @@ use crate::wait::eventually;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const HOUR_MS: u64 = 3_600_000;
+
+/// The text from which the job ids of the tenant `acme` derive. Stores hold such ids.
+const OF_ACME: &str = "report\nacme";
 
 /// A job whose argument is the name of its schedule.
 #[derive(Serialize, Deserialize)]
@@ -59,11 +62,16 @@ async fn wake(nodes: &[&Mesh], running: &str) {
     assert!(futures_util::future::join_all(woken).await.iter().all(|it| *it == Ok(false)));
 }
 
-/// Returns the hours for which a schedule has a job in the store.
+/// Returns the hours for which a schedule of the default tenant has a job in the store.
 async fn enqueued(node: &Mesh, name: &str) -> Vec<u64> {
+    enqueued_as(node, "report", name).await
+}
+
+/// Like [`enqueued`], for the job ids that derive from `prefix`.
+async fn enqueued_as(node: &Mesh, prefix: &str, name: &str) -> Vec<u64> {
     let mut hours = Vec::new();
     for n in 0..12 {
-        if node.job_details(job_id("report", name, hour(n))).await.unwrap().is_some() {
+        if node.job_details(job_id(prefix, name, hour(n))).await.unwrap().is_some() {
             hours.push(n);
         }
     }
@@ -127,9 +135,10 @@ pub async fn change_at_run_time(t: Subject) {
     let job = || Enqueue::new(&Report("added".into())).tenant("acme");
     assert_eq!(b.add_schedule("added", hourly(every), job()).await, Ok(true));
     assert_eq!(a.add_schedule("added", hourly(every), job()).await, Ok(false));
-    for refused in
-        [b.add_schedule("code", hourly(every), job()).await, b.remove_schedule("code").await]
-    {
+    for refused in [
+        b.add_schedule("code", hourly(every), job().tenant("default")).await,
+        b.remove_schedule("code").await,
+    ] {
         assert_matches!(refused, Err(ScheduleChangeError::Declared { .. }));
     }
     assert_eq!(b.pause_schedule("x").await, Err(ScheduleChangeError::Unknown("x".into())));
@@ -141,8 +150,8 @@ pub async fn change_at_run_time(t: Subject) {
     t.clock.advance(2 * HOUR);
     let a = start(&t, "a", &[("code", every)]).await;
     wake(&[&a, &b], "added").await;
-    assert_eq!(enqueued(&a, "added").await, [1, 2]);
-    let record = a.job_details(job_id("report", "added", hour(1))).await.unwrap().unwrap();
+    assert_eq!(enqueued_as(&a, OF_ACME, "added").await, [1, 2]);
+    let record = a.job_details(job_id(OF_ACME, "added", hour(1))).await.unwrap().unwrap();
     assert_eq!((record.summary.tenant.as_str(), &*record.arguments), ("acme", "\"added\""));
 
     // Only node `a` declares this schedule and can create its job, so `a` has to find `b`'s trigger
@@ -155,7 +164,10 @@ pub async fn change_at_run_time(t: Subject) {
     assert_eq!(b.remove_schedule("added").await, Ok(true));
     t.clock.advance(HOUR);
     wake(&[&a, &b], "code").await;
-    assert_eq!((enqueued(&a, "code").await, enqueued(&a, "added").await), (vec![3], vec![1, 2]));
+    assert_eq!(
+        (enqueued(&a, "code").await, enqueued_as(&a, OF_ACME, "added").await),
+        (vec![3], vec![1, 2])
+    );
     assert_eq!(status(&b, "code").await.last_skipped_ms, None);
 
     stop([a]).await;
@@ -167,6 +179,54 @@ pub async fn change_at_run_time(t: Subject) {
     assert_eq!(b.remove_schedule("code").await, Ok(true));
     assert_eq!((b.schedules().await, enqueued(&a, "code").await), (Ok(vec![]), vec![3]));
     stop([a, b]).await;
+}
+
+/// Gives two tenants a schedule of the same name, and one of them more than an erasure's batch.
+pub async fn schedules_belong_to_tenants(t: Subject) {
+    const MANY: usize = 210;
+    let a = start(&t, "a", &[]).await;
+    let [acme, zeta]: [Tenant; 2] = ["acme", "zeta"].map(|it| it.parse().unwrap());
+    let add = async |tenant: &Tenant, name: &str| {
+        let job = Enqueue::new(&Report(name.into())).tenant(tenant.as_str());
+        assert_eq!(a.add_schedule(name, hourly(CatchUp::Latest), job).await, Ok(true));
+    };
+    let jobs = async |tenant: &Tenant| {
+        let mut query = JobQuery::default();
+        query.tenant = Some(tenant.clone());
+        a.search(&query, None, 500).await.unwrap().jobs.len()
+    };
+    add(&zeta, "daily").await;
+    add(&acme, "daily").await;
+    for n in 1..MANY {
+        add(&acme, &format!("s{n:03}")).await;
+    }
+    let first = a.schedule_page(Some(&acme), None, MANY - 1).await.unwrap();
+    let cursor = first.next.unwrap().to_string().parse().ok();
+    let last = a.schedule_page(Some(&acme), cursor, 1).await.unwrap();
+    assert_eq!((first.schedules.len(), &*first.schedules[0].name), (MANY - 1, "daily"));
+    assert_eq!((&*last.schedules[0].name, last.next), ("s209", None));
+
+    for refused in [a.pause_schedule("daily").await, a.remove_schedule("daily").await] {
+        assert_matches!(refused, Err(ScheduleChangeError::Ambiguous { tenants, .. }) if tenants == [acme.clone(), zeta.clone()]);
+    }
+    assert_eq!(a.remove_schedule(ScheduleName::of(&zeta, "s001")).await, Ok(false));
+    t.clock.advance(HOUR);
+    wake(&[&a], "s001").await;
+    eventually("every schedule ticks", async || {
+        (jobs(&acme).await, jobs(&zeta).await) == (MANY, 1)
+    })
+    .await;
+
+    assert_eq!(a.pause_schedule(ScheduleName::of(&zeta, "daily")).await, Ok(true));
+    assert_eq!(a.schedule_page(Some(&acme), None, 1).await.unwrap().schedules[0].paused_ms, None);
+    a.erase_tenant(&acme).await.unwrap();
+    let left = a.schedules().await.unwrap();
+    assert_eq!(
+        Vec::from_iter(left.iter().map(|it| (&it.tenant, it.paused_ms.is_some()))),
+        [(&zeta, true)]
+    );
+    assert_eq!(a.resume_schedule("daily").await, Ok(true), "the name is unique again");
+    stop([a]).await;
 }
 
 /// Returns the schedule tick of a job, after checking that the handler saw the same tick as the
@@ -239,12 +299,10 @@ pub async fn only_stored_jobs_are_reported(t: Subject) {
 
 /// Rewrites the JSON of a stored schedule, as another release or a person might.
 async fn rewrite(t: &Subject, name: &str, from: &str, to: &str) {
-    let rows = ask(&t.store, ReadSchedules::default()).await.unwrap().rows;
-    let is_named =
-        |row: &_| ScheduleRecord::decode(row).is_some_and(|it| it.definition.name == name);
-    let row = rows.into_iter().find(is_named).unwrap();
-    let swap = edit(row.key, Some(row.version), -row.version, None, Vec::new());
-    let swap = SwapSchedule { record: Some(row.record.replace(from, to)), ..swap };
+    let read = ReadSchedules { selection: key::named(None, name), max: 1 };
+    let row = ask(&t.store, read).await.unwrap().rows.remove(0);
+    let (record, index) = (Some(row.record.replace(from, to)), row.index.clone());
+    let swap = SwapSchedule { record, index, ..removal(&row, -row.version) };
     assert_eq!(ask(&t.store, swap).await, Ok(Swapped::Yes));
 }
 
@@ -284,6 +342,6 @@ pub async fn faulty_schedules_are_reported(t: Subject) {
     for name in names {
         assert_eq!(a.remove_schedule(name).await, Ok(true));
     }
-    assert_eq!(ask(&t.store, ReadSchedules::default()).await.unwrap().rows.len(), 1);
+    assert_eq!(ask(&t.store, ReadSchedules::first(9)).await.unwrap().rows.len(), 1);
     stop([a]).await;
 }

@@ -113,4 +113,11 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
     .await;
     assert_eq!(api.ok("POST /schedules/new%2Fyear/resume").await["changed"], true);
     api.expect(404, "POST /schedules/old/pause", "").await;
+    api.expect(404, "POST /schedules/new%2Fyear/pause?tenant=acme", "").await;
+    assert_eq!(api.ok("POST /schedules/new%2Fyear/resume?tenant=default").await["changed"], false);
+    assert_eq!(
+        api.ok("GET /schedules?tenant=acme").await,
+        json!({ "schedules": [], "next": null })
+    );
+    assert_eq!(api.expect(400, "GET /schedules?cursor=00", "").await["field"], "cursor");
 }

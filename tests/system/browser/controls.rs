@@ -95,6 +95,31 @@ async fn schedules_are_triggered_paused_and_resumed() {
     tab.close().await;
 }
 
+#[test_macros::actix]
+async fn schedules_are_paged_filtered_and_changed_by_tenant() {
+    let mesh = node("a").start().await.unwrap();
+    for n in 10..62 {
+        let job = charge("ada").tenant(format!("t{n}"));
+        mesh.add_schedule("leap", Schedule::cron("0 0 29 2 *").unwrap(), job).await.unwrap();
+    }
+    let (tab, _page) = open(&mesh).await;
+    let lists = async |rows: usize| {
+        tab.until(&format!("all('#schedule-list td.name').length === {rows}")).await;
+    };
+    tab.view("schedules").await;
+    lists(50).await;
+    tab.press("#next-page").await;
+    lists(2).await;
+    tab.fits_everywhere("schedules").await;
+    tab.write("#schedule-query [name=tenant]", "t33").await;
+    lists(1).await;
+    tab.press("[aria-label='Pause schedule leap of tenant t33']").await;
+    tab.confirm("Pause schedule leap of tenant t33?").await;
+    let paused = mesh.schedules().await.unwrap().into_iter().filter(|it| it.paused_ms.is_some());
+    assert_eq!(Vec::from_iter(paused.map(|it| it.tenant.to_string())), ["t33"]);
+    tab.close().await;
+}
+
 /// A script that delivers the next two triggers, but loses their responses.
 const LOSE_RESPONSES: &str = "((real, left) => window.fetch = async (url, options) => {
     const response = await real(url, options);

@@ -1,9 +1,11 @@
 //! Checks that released PostgreSQL stores still open.
 
 use meshwork_test_support::postgres::Server;
-use meshwork_test_support::released::{check_store, store_file};
+use meshwork_test_support::released::{
+    check_schedules, check_store, released_schedules, store_file,
+};
 
-use super::fixtures::database;
+use super::fixtures::{database, released_database};
 
 /// Keeps the dump's due jobs due if this machine's clock is earlier than the dump. It changes
 /// nothing on other machines. Append the time of the dump to complete the statement.
@@ -42,4 +44,16 @@ fn released_postgres_4_store_opens_and_runs() {
 #[test]
 fn released_postgres_5_store_opens_and_runs() {
     check_postgres(5, 1_799_103_800_000, &["yearly"]);
+}
+
+#[test]
+fn released_schedules_move_to_their_tenants_and_continue() {
+    let server = Server::start(false);
+    let database = released_database(&server, 5);
+    for (version, (key, record)) in released_schedules().iter().enumerate() {
+        let insert =
+            format!("INSERT INTO meshwork.schedules VALUES ($${key}$$, {version}, $${record}$$)");
+        server.ask(&database, &insert);
+    }
+    check_schedules(&server.url(&database));
 }

@@ -4,7 +4,7 @@
 //! tick, or record the tick as skipped or as a duplicate. The write inserts no other jobs, except
 //! for the job of a manual trigger.
 
-use crate::schedule::ticks::{is_rewound, job_id};
+use crate::schedule::ticks::is_rewound;
 use crate::schedule::{ScheduleDefinition, Timetable};
 use crate::sim::jobs::periodic::Periodic;
 use crate::sim::world::{Invariant, Swap, World};
@@ -19,7 +19,7 @@ impl Invariant for TicksOnce {
 
     fn check_swap(&mut self, world: &World, swap: &Swap) -> Result<(), String> {
         let Swap { before: Some(before), after, jobs } = swap else { return Ok(()) };
-        let ScheduleDefinition { name, handler, cron, .. } = &after.definition;
+        let ScheduleDefinition { name, cron, .. } = &after.definition;
         if let Some((job, _)) = jobs.iter().find(|(_, is_created)| !is_created) {
             return Err(format!("{job} of {name} is enqueued again"));
         }
@@ -37,7 +37,7 @@ impl Invariant for TicksOnce {
         let next = |ms: &u64| timetable?.after(*ms).filter(|tick| *tick <= to_ms);
         let ticks = std::iter::successors(next(&from_ms), next);
         let ticks = ticks.filter(|tick| Some(*tick) > after.last_skipped_ms);
-        let ticks = ticks.map(|tick| (tick, job_id(handler.as_str(), name, tick)));
+        let ticks = ticks.map(|tick| (tick, after.tick_job(tick)));
         let trigger = before.trigger.filter(|_| after.trigger.is_none());
         let mut runs: Vec<_> = ticks.chain(trigger.map(|run| (run.at_ms, run.job))).collect();
         if before.paused_ms.is_some() && runs.len() > usize::from(trigger.is_some()) {

@@ -40,7 +40,7 @@ pub use self::messages::{
     ToHandler, ToStealer,
 };
 pub use self::output::{Output, Refused};
-pub use self::periodic::Periodic;
+pub use self::periodic::{Periodic, Scripts};
 pub use self::runner::HandlerPoll;
 use crate::dispatch::deque::{
     DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
@@ -118,7 +118,7 @@ pub struct Jobs {
     pub(super) outcomes: Outcomes,
     pub(super) actors: Option<Box<Actors>>,
     /// `None` on a node that does not run schedules.
-    scheduler: Option<Scheduler<periodic::Scripts>>,
+    scheduler: Option<Scheduler<Scripts>>,
     me: NodeId,
     config: JobsConfig,
     /// This node's wall-clock time, in milliseconds since the Unix epoch.

@@ -30,6 +30,7 @@ impl Periodic {
         source: ScheduleSource,
     ) -> ScheduleDefinition {
         ScheduleDefinition {
+            tenant: Tenant::default_tenant(),
             name: name.into(),
             handler: HandlerName::new("common").expect("a valid name"),
             cron: self.every_ms.to_string(),
@@ -53,13 +54,13 @@ impl Timetable for Periodic {
 
 /// Evaluates the schedule definitions of a simulated node.
 #[derive(Debug)]
-pub(super) struct Scripts;
+pub struct Scripts;
 
 impl ScheduleEvaluator for Scripts {
     type Timetable = Periodic;
 
-    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Periodic> {
-        Periodic::of(definition)
+    fn timetable(&self, definition: &ScheduleDefinition) -> Result<Periodic, String> {
+        Periodic::of(definition).ok_or_else(|| "not a simulated schedule".into())
     }
 
     fn job(&self, definition: &ScheduleDefinition, _: u64, now_ms: u64) -> Option<JobSpec> {
@@ -73,7 +74,7 @@ impl ScheduleEvaluator for Scripts {
             handler: definition.handler.clone(),
             arguments: play.arguments(),
             key: None,
-            tenant: Tenant::default_tenant(),
+            tenant: definition.tenant.clone(),
             priority: 0,
             due: Due::AtOnce,
             max_attempts: 3,

@@ -5,9 +5,9 @@ use crate::dispatch::deque::PendingInserts;
 use crate::dispatch::notice::Notice;
 use crate::id::JobId;
 use crate::schedule::messages::{Input, ScheduleCall};
-use crate::schedule::{ScheduleDefinition, ScheduleRecord, record};
+use crate::schedule::{ScheduleDefinition, ScheduleRecord, Timetable, record};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{self, Message};
+use crate::sim::jobs::{self, Message, Periodic};
 use crate::sim::machines;
 use crate::sim::state::{Event, JobsEvent};
 use crate::sim::store::Applied;
@@ -48,8 +48,11 @@ impl World {
         let row = self.schedule_row(key);
         let record =
             change(row.as_ref().and_then(ScheduleRecord::decode), self.store_time().unix_ms);
-        let (expected, version) = (row.map(|row| row.version), self.rng.i64(1..));
-        let edit = record::edit(key.into(), expected, version, record.as_ref(), Vec::new());
+        let timetable = record.as_ref().and_then(|it| Periodic::of(&it.definition));
+        let (timetable, version) =
+            (timetable.as_ref().map(|it| it as &dyn Timetable), self.rng.i64(1..));
+        let edit =
+            record::edit(key.into(), row.as_ref(), version, record.as_ref(), timetable, Vec::new());
         self.apply_now(&edit).expect("the model does not fail");
     }
 
@@ -62,7 +65,7 @@ impl World {
     }
 
     fn schedule_row(&mut self, key: &str) -> Option<ScheduleRow> {
-        self.apply_now(&ReadSchedules::default()).ok()?.rows.into_iter().find(|row| row.key == key)
+        self.apply_now(&ReadSchedules::one(key)).ok()?.rows.pop()
     }
 
     pub(super) fn ask_of_schedules(&mut self, host: HostIx, call: ScheduleCall) {

@@ -3,7 +3,6 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::schedule::ticks::job_id;
 use meshwork_protocol::schedule::{
     CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource,
 };
@@ -75,12 +74,12 @@ fn recover(world: &mut World) {
 /// for the last few ticks.
 #[track_caller]
 fn assert_every_tick_ran(world: &mut World, definition: &ScheduleDefinition, from_ms: u64) {
-    let ScheduleRecord { cursor_ms, last_skipped_ms, .. } = record(world, definition);
+    let stored @ ScheduleRecord { cursor_ms, last_skipped_ms, .. } = record(world, definition);
     let now_ms = world.store_time().unix_ms;
     assert!(cursor_ms + 2 * SHORT.every_ms > now_ms, "{} is behind", definition.name);
     assert_eq!(last_skipped_ms, None, "{}", definition.name);
     for n in from_ms / SHORT.every_ms + 1..cursor_ms / SHORT.every_ms - 1 {
-        let job = job_id("common", &definition.name, n * SHORT.every_ms);
+        let job = stored.tick_job(n * SHORT.every_ms);
         let state = world.status_of(&job).map(|it| it.state);
         // A job is dead if the faults have interrupted it too often.
         let has_run = matches!(state, Some(JobState::Succeeded | JobState::Dead));
@@ -113,6 +112,56 @@ fn every_tick_runs_despite_crashes_partitions_outages_and_failovers() {
         }
         recover(&mut world);
         assert_every_tick_ran(&mut world, &declared, from_ms);
+        assert_every_tick_ran(&mut world, &added, from_ms);
+    });
+}
+
+#[test]
+fn namesakes_of_many_tenants_each_run_every_tick_despite_faults() {
+    for_seeds(10, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let slow = Periodic { every_ms: 20_000, takes_ms: 1, is_unique: false };
+        // One tenant's ticks fill more than a page.
+        let names =
+            (0..70).map(|n| ("big".to_owned(), n)).chain((0..5).map(|n| (format!("t{n}"), 0)));
+        let define = |(tenant, n): (String, u32)| ScheduleDefinition {
+            tenant: tenant.parse().unwrap(),
+            ..slow.define(&format!("report-{n}"), ALL, ScheduleSource::Added)
+        };
+        let all: Vec<_> = names.map(define).collect();
+        let mut world = mesh(seed, &[]);
+        for definition in &all {
+            add(&mut world, definition);
+        }
+        let from_ms = world.store_time().unix_ms;
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.2);
+        for _ in 0..20 {
+            disturb(&mut world, &mut rng, 0..NODES);
+        }
+        let to_ms = world.store_time().unix_ms;
+        recover(&mut world);
+        for definition in &all {
+            let stored = record(&mut world, definition);
+            for n in from_ms / slow.every_ms + 1..=to_ms / slow.every_ms {
+                let job = stored.tick_job(n * slow.every_ms);
+                assert!(world.status_of(&job).is_some(), "tick {n} of {}", definition.key());
+            }
+        }
+    });
+}
+
+#[test]
+fn added_schedule_continues_after_the_clock_is_set_back_by_hours() {
+    for_seeds(5, |seed| {
+        let added = SHORT.define("added", ALL, ScheduleSource::Added);
+        let mut world = mesh(seed, &[]);
+        world.edit_schedule(&added.key(), |_, now_ms| {
+            Some(ScheduleRecord::define(None, &added, now_ms + 4 * 3_600_000))
+        });
+        world.run_for(ms(25_000));
+        let from_ms = world.store_time().unix_ms;
+        world.run_for(ms(10_000));
+        assert!(record(&mut world, &added).last_run.is_some());
         assert_every_tick_ran(&mut world, &added, from_ms);
     });
 }

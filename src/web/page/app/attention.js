@@ -18,7 +18,7 @@ const UNFOLDED_MAX = 4;
  * @param {Overview} overview
  * @returns {ComponentChildren[]}
  */
-function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, overview) {
+function remedies({ kind, queue, handler, node, schedule, tenant, limit, actor, job }, overview) {
   /** @type {(text: string, ...to: Parameters<typeof href>) => ComponentChildren} */
   const link = (text, view, params) => h("a", { href: href(view, params) }, text);
   const example = job && h("a", { href: jobHref(job) }, "Show job");
@@ -50,7 +50,7 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, o
     case "limit":
       return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
     case "missed_schedule":
-      return [link("Show schedule", "schedules", { schedule }), schedule && triggerSchedule(schedule)];
+      return [link("Show schedule", "schedules", { tenant, schedule }), schedule && tenant && triggerSchedule({ name: schedule, tenant })];
     case "store":
       return [link("Show store", "nodes", { show: "store" })];
     default:
@@ -61,8 +61,8 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, o
 /** @param {{ overview: Overview }} props */
 export function AttentionList({ overview }) {
   const problems = overview.attention.map((item) => {
-    const { kind, queue, handler, node, schedule, limit, actor } = item;
-    return alertItem(JSON.stringify([kind, queue, handler, node, schedule, limit, actor]), item, remedies(item, overview));
+    const { kind, queue, handler, node, schedule, tenant, limit, actor } = item;
+    return alertItem(JSON.stringify([kind, queue, handler, node, schedule, tenant, limit, actor]), item, remedies(item, overview));
   });
   const items = [...problems, ...useSlowdowns(overview.nodes)];
   const folded = items.slice(UNFOLDED_MAX);

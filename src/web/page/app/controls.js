@@ -9,6 +9,7 @@ import { ChangeButton } from "./session.js";
 import { exactSpan } from "./text.js";
 
 /** @import { Done, Overview, Queue } from "./model.js" */
+/** @typedef {{ name: string, tenant: string }} ScheduleName */
 
 const PAUSE_EFFECT = "No node starts a job of this queue until it is resumed. Running jobs finish, and new jobs are still accepted.";
 
@@ -19,20 +20,25 @@ const PAUSE_EFFECT = "No node starts a job of this queue until it is resumed. Ru
  */
 const triggers = new Map();
 
+/** @type {(name: string, tenant?: string) => string} */
+const label = (name, tenant = "default") => (tenant === "default" ? name : `${name} of tenant ${tenant}`);
+
 /**
  * @param {object} control
  * @param {string} control.verb
  * @param {"queue" | "schedule" | "singleton" | "node"} control.kind
  * @param {string} control.name
+ * @param {string} [control.tenant]
  * @param {string} control.action The last part of the request's path.
  * @param {string} control.effect
  * @param {boolean} [control.isDangerous]
  */
-function button({ verb, kind, name, action, effect, isDangerous }) {
-  const path = `${kind}s/${encodeURIComponent(name)}/${action}`;
+function button({ verb, kind, name, tenant, action, effect, isDangerous }) {
+  const path = withQuery(`${kind}s/${encodeURIComponent(name)}/${action}`, { tenant });
+  const of = `${kind} ${label(name, tenant)}`;
   const run = async () => /** @type {Done} */ (await call("POST", path)).done;
-  const onClick = () => ask({ title: `${verb} ${kind} ${name}?`, verb, isDangerous, run, children: h("p", null, effect) });
-  return h(ChangeButton, { of: `${kind} ${name}`, onClick, children: verb });
+  const onClick = () => ask({ title: `${verb} ${of}?`, verb, isDangerous, run, children: h("p", null, effect) });
+  return h(ChangeButton, { of, onClick, children: verb });
 }
 
 /**
@@ -58,31 +64,32 @@ export function pauseNamedQueue() {
   return h(ChangeButton, { id: "pause-queue", onClick: () => ask({ title: "Pause a queue", verb: "Pause", isRepeatable: true, run, children }), children: "Pause a queue" });
 }
 
-/** @param {string} name */
-export function resumeSchedule(name) {
+/** @param {ScheduleName} schedule */
+export function resumeSchedule({ name, tenant }) {
   const effect = "The schedule continues with its next tick. The ticks of the pause are not made up for.";
-  return button({ verb: "Resume", kind: "schedule", name, action: "resume", effect });
+  return button({ verb: "Resume", kind: "schedule", name, tenant, action: "resume", effect });
 }
 
-/** @param {string} name */
-export function pauseSchedule(name) {
+/** @param {ScheduleName} schedule */
+export function pauseSchedule({ name, tenant }) {
   const effect = "Its ticks enqueue no jobs until it is resumed. Jobs that are already enqueued still run.";
-  return button({ verb: "Pause", kind: "schedule", name, action: "pause", effect });
+  return button({ verb: "Pause", kind: "schedule", name, tenant, action: "pause", effect });
 }
 
-/** @param {string} name */
-export function triggerSchedule(name) {
+/** @param {ScheduleName} schedule */
+export function triggerSchedule({ name, tenant }) {
+  const of = `schedule ${label(name, tenant)}`;
   async function run() {
-    const id = triggers.get(name) ?? requestId();
-    triggers.set(name, id);
+    const id = triggers.get(of) ?? requestId();
+    triggers.set(of, id);
     /** @type {Done} */
-    const { done } = await call("POST", withQuery(`schedules/${encodeURIComponent(name)}/trigger`, { request_id: id }));
-    triggers.delete(name);
+    const { done } = await call("POST", withQuery(`schedules/${encodeURIComponent(name)}/trigger`, { tenant, request_id: id }));
+    triggers.delete(of);
     return done;
   }
   const children = h("p", null, "One job is enqueued now, in addition to the regular ticks.");
-  const onClick = () => ask({ title: `Trigger schedule ${name}?`, verb: "Trigger", isRepeatable: true, run, children });
-  return h(ChangeButton, { of: `schedule ${name}`, onClick, children: "Trigger" });
+  const onClick = () => ask({ title: `Trigger ${of}?`, verb: "Trigger", isRepeatable: true, run, children });
+  return h(ChangeButton, { of, onClick, children: "Trigger" });
 }
 
 /** @param {string} name */

@@ -66,6 +66,20 @@ pub fn manage_schedules(db: &str) {
     dir.assert_prints(0, &schedules(""), "nightly: no running node declares it");
     assert_eq!(dir.run(0, &schedules("remove nightly")), "nightly is removed\n");
 
+    for tenant in ["acme", "zeta"] {
+        let added = dir.run(0, &schedules(&format!("add own @yearly note --tenant {tenant}")));
+        assert_eq!(added, format!("own of tenant {tenant} is added\n"));
+    }
+    dir.assert_prints(
+        1,
+        &schedules("remove own"),
+        "`acme` and `zeta`; name the tenant with --tenant",
+    );
+    dir.assert_prints(1, &schedules("--tenant acme remove own"), "put --tenant after the command");
+    assert_eq!(dir.run(0, &schedules("--tenant acme --json")).lines().count(), 1);
+    dir.run(0, &schedules("remove own --tenant acme"));
+    assert_eq!(listed("own")["tenant"], "zeta");
+
     let add = schedules("add extra '* * * * * *' note '\"extra\"' --catch-up all:5 --timeout 1m");
     assert_eq!(dir.run(0, &add), "extra is added\n");
     assert_eq!(dir.run(0, &add), "extra is added (no change)\n");

@@ -2,7 +2,8 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::store::{
-    NewJob, ReadSchedules, ScheduleRow, Schedules, StoreResult, SwapSchedule, Swapped,
+    NewJob, ReadSchedules, ScheduleIndex, ScheduleRow, ScheduleSelection, Schedules, StoreResult,
+    SwapSchedule, Swapped,
 };
 use tokio_postgres::Row;
 
@@ -12,23 +13,45 @@ use crate::store::postgres::connect::explain;
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
-use crate::store::postgres::rows::{RowError, unsigned};
+use crate::store::postgres::rows::{RowError, saturated, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 use meshwork_protocol::store::StoreError;
 
-/// Reads all schedules if any schedule has been edited since edition `$1`. Otherwise reads only the
-/// schedules whose keys are in `$2`. Always returns at least one row.
-const READ: &str = "
-    SELECT c.unix_ms, e.edition, s.key, s.version, s.record
-    FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e LEFT JOIN LATERAL (
-        (SELECT * FROM meshwork.schedules WHERE e.edition IS DISTINCT FROM $1 OFFSET 0)
-        UNION ALL (SELECT * FROM meshwork.schedules WHERE e.edition = $1 AND key = ANY ($2) OFFSET 0)
-    ) s ON true WHERE e.one";
-const CREATE: &str =
-    "INSERT INTO meshwork.schedules VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING 1";
+/// Builds a statement that reads up to `$1` schedules, each with the summary of all schedules. It always
+/// returns at least one row.
+macro_rules! select {
+    ($filter:literal, $order:literal) => {
+        concat!(
+            "WITH summary AS MATERIALIZED (
+                SELECT c.unix_ms, e.edition, EXISTS (SELECT FROM meshwork.schedules) AS has_schedules,
+                    (SELECT due_ms FROM meshwork.schedules WHERE due_ms > c.unix_ms ORDER BY due_ms LIMIT 1) AS next_due_ms,
+                    (SELECT cursor_ms FROM meshwork.schedules WHERE cursor_ms IS NOT NULL ORDER BY cursor_ms DESC LIMIT 1) AS cursor_max_ms
+                FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e WHERE e.one
+            )
+            SELECT c.*, s.* FROM summary c LEFT JOIN LATERAL (
+                SELECT key, version, record, name, is_declared, due_ms, cursor_ms, alert_ms
+                FROM meshwork.schedules WHERE ", $filter, " ORDER BY ", $order, " LIMIT $1
+            ) s ON true ORDER BY ", $order
+        )
+    };
+}
+
+const KEYS: &str = select!("key = ANY ($2)", "key");
+const DECLARED: &str =
+    select!("key = ANY ($2 || ARRAY(SELECT key FROM meshwork.schedules WHERE is_declared))", "key");
+const RANGE: &str = select!("key > $2 AND ($3 IS NULL OR key < $3)", "key");
+/// With `=`, the planner could take the order from the primary key, and filter every row.
+const NAMED: &str = select!("name BETWEEN $2 AND $2", "name, key");
+const DUE: &str = select!("(due_ms, key) > ($2, $3) AND due_ms <= c.unix_ms", "due_ms, key");
+const AHEAD: &str = select!("cursor_ms > $2", "cursor_ms DESC, key DESC");
+const ALERTS: &str = select!("alert_ms <= c.unix_ms", "alert_ms DESC, key DESC");
+const CREATE: &str = "
+    INSERT INTO meshwork.schedules VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT DO NOTHING RETURNING 1";
 const REPLACE: &str = "
-    UPDATE meshwork.schedules SET version = $2, record = $3 WHERE key = $1 AND version = $4 RETURNING 1";
+    UPDATE meshwork.schedules
+    SET version = $2, record = $3, name = $4, is_declared = $5, due_ms = $6, cursor_ms = $7, alert_ms = $8
+    WHERE key = $1 AND version = $9 RETURNING 1";
 const REMOVE: &str = "DELETE FROM meshwork.schedules WHERE key = $1 AND version = $2 RETURNING 1";
 const HAS_VERSION: &str = "SELECT 1 FROM meshwork.schedules WHERE key = $1 AND version = $2";
 const EDIT: &str = "UPDATE meshwork.schedule_edition SET edition = $1 WHERE one";
@@ -40,30 +63,76 @@ const UNDO: &str = "ROLLBACK AND CHAIN";
 
 impl Read for ReadSchedules {
     fn query(&self) -> Query<'_> {
-        query!(READ, self.known, self.keys.as_slice())
+        let max = i64::from(self.max);
+        match &self.selection {
+            ScheduleSelection::Keys(keys) => query!(KEYS, max, keys.as_slice()),
+            ScheduleSelection::Declared(keys) => query!(DECLARED, max, keys.as_slice()),
+            ScheduleSelection::Range { after, before } => {
+                query!(RANGE, max, after.as_str(), before.as_deref())
+            }
+            ScheduleSelection::Named(name) => query!(NAMED, max, name.as_str()),
+            ScheduleSelection::Due { after: (due_ms, key) } => {
+                query!(DUE, max, saturated(*due_ms), key.as_str())
+            }
+            ScheduleSelection::Ahead(ms) => query!(AHEAD, max, saturated(*ms)),
+            ScheduleSelection::Alerts => query!(ALERTS, max),
+        }
     }
 
     fn response(&self, rows: &[Row]) -> Result<Schedules, RowError> {
         let first = rows.first().ok_or("the table schedule_edition is empty")?;
-        let (now_ms, edition) = (unsigned(first.try_get(0)?)?, first.try_get(1)?);
-        let mut schedules = Schedules { now_ms, edition, rows: Vec::new() };
+        let mut schedules = Schedules {
+            now_ms: unsigned(first.try_get("unix_ms")?)?,
+            edition: first.try_get("edition")?,
+            has_schedules: first.try_get("has_schedules")?,
+            next_due_ms: time(first, "next_due_ms")?,
+            cursor_max_ms: time(first, "cursor_max_ms")?,
+            rows: Vec::new(),
+        };
         for row in rows {
-            if let Some(key) = row.try_get(2)? {
-                let (version, record) = (row.try_get(3)?, row.try_get(4)?);
-                schedules.rows.push(ScheduleRow { key, version, record });
+            if let Some(key) = row.try_get("key")? {
+                let index = ScheduleIndex {
+                    name: row.try_get("name")?,
+                    is_declared: row.try_get("is_declared")?,
+                    due_ms: time(row, "due_ms")?,
+                    cursor_ms: time(row, "cursor_ms")?,
+                    alert_ms: time(row, "alert_ms")?,
+                };
+                let (version, record) = (row.try_get("version")?, row.try_get("record")?);
+                schedules.rows.push(ScheduleRow { key, version, record, index });
             }
         }
         Ok(schedules)
     }
 }
 
+fn time(row: &Row, column: &str) -> Result<Option<u64>, RowError> {
+    row.try_get::<_, Option<i64>>(column)?.map(unsigned).transpose()
+}
+
 impl Task for SwapSchedule {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Swapped> {
         let (key, version) = (self.key.as_str(), self.version);
+        let ScheduleIndex { name, is_declared, due_ms, cursor_ms, alert_ms } = &self.index;
+        let (name, is_declared) = (name.as_str(), *is_declared);
+        let [due, cursor, alert] = [due_ms, cursor_ms, alert_ms].map(|ms| ms.map(saturated));
         let swap = async |conn: &PgConnection| {
             let change = match (self.record.as_deref(), self.expected) {
-                (Some(record), None) => query!(CREATE, key, version, record),
-                (Some(record), Some(expected)) => query!(REPLACE, key, version, record, expected),
+                (Some(record), None) => {
+                    query!(CREATE, key, version, record, name, is_declared, due, cursor, alert)
+                }
+                (Some(record), Some(expected)) => query!(
+                    REPLACE,
+                    key,
+                    version,
+                    record,
+                    name,
+                    is_declared,
+                    due,
+                    cursor,
+                    alert,
+                    expected
+                ),
                 (None, expected) => query!(REMOVE, key, expected),
             };
             let [changed] = conn.run([change]).await?;

@@ -390,14 +390,26 @@ CREATE TABLE meshwork.handler_defaults (
 
 -- The schedules of periodic jobs.
 CREATE TABLE meshwork.schedules (
+    -- The tenant, name and handler, separated by spaces.
     key text COLLATE "C" PRIMARY KEY,
     -- Identifies the write that produced the row, for compare-and-set.
     version bigint NOT NULL,
     -- The JSON of a `ScheduleRecord`, which the store does not interpret.
-    record text NOT NULL
+    record text NOT NULL,
+    -- The other columns are a `ScheduleIndex`, which each write derives from the record.
+    name text COLLATE "C" NOT NULL DEFAULT '',
+    is_declared boolean NOT NULL DEFAULT false,
+    due_ms bigint,
+    cursor_ms bigint,
+    alert_ms bigint
 );
+CREATE INDEX schedule_names ON meshwork.schedules (name, key);
+CREATE INDEX declared_schedules ON meshwork.schedules (key) WHERE is_declared;
+CREATE INDEX due_schedules ON meshwork.schedules (due_ms, key) WHERE due_ms IS NOT NULL;
+CREATE INDEX schedule_cursors ON meshwork.schedules (cursor_ms, key) WHERE cursor_ms IS NOT NULL;
+CREATE INDEX schedule_alerts ON meshwork.schedules (alert_ms, key) WHERE alert_ms IS NOT NULL;
 
--- One row, which nodes poll. They reread the schedules if `edition` has changed.
+-- One row, which nodes poll. They reread the declared schedules if `edition` has changed.
 CREATE TABLE meshwork.schedule_edition (
     one boolean PRIMARY KEY DEFAULT true CHECK (one),
     edition bigint NOT NULL

@@ -338,14 +338,26 @@ CREATE TABLE handler_defaults (
 
 -- The schedules of periodic jobs.
 CREATE TABLE schedules (
+    -- The tenant, name and handler, separated by spaces.
     key TEXT PRIMARY KEY,
     -- Identifies the write that produced the row, for compare-and-set.
     version INTEGER NOT NULL,
     -- The JSON of a `ScheduleRecord`, which the store does not interpret.
-    record TEXT NOT NULL
+    record TEXT NOT NULL,
+    -- The other columns are a `ScheduleIndex`, which each write derives from the record.
+    name TEXT NOT NULL DEFAULT '',
+    is_declared INTEGER NOT NULL DEFAULT 0,
+    due_ms INTEGER,
+    cursor_ms INTEGER,
+    alert_ms INTEGER
 ) STRICT;
+CREATE INDEX meshwork_schedule_names ON schedules (name, key);
+CREATE INDEX meshwork_declared_schedules ON schedules (key) WHERE is_declared;
+CREATE INDEX meshwork_due_schedules ON schedules (due_ms, key) WHERE due_ms IS NOT NULL;
+CREATE INDEX meshwork_schedule_cursors ON schedules (cursor_ms, key) WHERE cursor_ms IS NOT NULL;
+CREATE INDEX meshwork_schedule_alerts ON schedules (alert_ms, key) WHERE alert_ms IS NOT NULL;
 
--- One row, which nodes poll. They reread the schedules if `edition` has changed.
+-- One row, which nodes poll. They reread the declared schedules if `edition` has changed.
 CREATE TABLE schedule_edition (
     edition INTEGER NOT NULL
 ) STRICT;

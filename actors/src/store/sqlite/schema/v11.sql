@@ -31,6 +31,23 @@ CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due
 DROP INDEX parked;
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms) WHERE due_by = -7 AND state IN (0, 5);
 CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
+ALTER TABLE schedules ADD COLUMN name TEXT NOT NULL DEFAULT '';
+ALTER TABLE schedules ADD COLUMN is_declared INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN due_ms INTEGER;
+ALTER TABLE schedules ADD COLUMN cursor_ms INTEGER;
+ALTER TABLE schedules ADD COLUMN alert_ms INTEGER;
+-- A key was the handler and the name. An added schedule becomes due, so that a node computes its times.
+UPDATE schedules SET name = substr(key, instr(key, ' ') + 1), alert_ms = 0,
+    is_declared = CASE WHEN json_valid(record) THEN record ->> '$.definition.source' IS NOT 'added' ELSE 0 END;
+UPDATE schedules SET due_ms = iif(is_declared, NULL, 0), key = coalesce(CASE
+    WHEN NOT json_valid(record) THEN NULL
+    WHEN json_valid(record ->> '$.definition.job') THEN record ->> '$.definition.job' ->> '$.tenant'
+END, 'default') || ' ' || name || ' ' || substr(key, 1, instr(key, ' ') - 1);
+CREATE INDEX meshwork_schedule_names ON schedules (name, key);
+CREATE INDEX meshwork_declared_schedules ON schedules (key) WHERE is_declared;
+CREATE INDEX meshwork_due_schedules ON schedules (due_ms, key) WHERE due_ms IS NOT NULL;
+CREATE INDEX meshwork_schedule_cursors ON schedules (cursor_ms, key) WHERE cursor_ms IS NOT NULL;
+CREATE INDEX meshwork_schedule_alerts ON schedules (alert_ms, key) WHERE alert_ms IS NOT NULL;
 CREATE TABLE meshwork_limit_pauses (
     scope INTEGER NOT NULL,
     name TEXT NOT NULL,

@@ -230,7 +230,8 @@ cases! {
     periodic {
         schedule_is_written_only_if_it_still_has_the_expected_version,
         schedule_write_changes_nothing_if_the_unique_key_of_its_job_is_taken,
-        schedule_read_returns_all_schedules_only_after_an_edit,
+        only_an_edit_changes_the_edition_of_schedules,
+        schedules_are_selected_by_each_of_their_indexes,
         only_one_of_several_concurrent_writes_to_a_schedule_inserts_its_jobs,
     }
     cancellation {

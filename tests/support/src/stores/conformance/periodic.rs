@@ -1,14 +1,25 @@
 //! Stored schedules.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::schedule::key;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
 
 fn swap(key: &str, expected: Option<i64>, version: i64) -> SwapSchedule {
     let record = Some(format!("it's {version}"));
-    SwapSchedule { key: key.into(), expected, version, record, is_edit: true, insert: None }
+    SwapSchedule {
+        key: key.into(),
+        expected,
+        version,
+        record,
+        index: ScheduleIndex::default(),
+        is_edit: true,
+        insert: None,
+    }
 }
 
 /// Returns a request that advances the schedule `k` and enqueues job `n`.
@@ -19,14 +30,12 @@ fn tick(expected: i64, version: i64, n: u64) -> SwapSchedule {
 
 /// Reads schedules. Returns the store's edition (the version of its latest edit), and each
 /// schedule's key and version.
-async fn read(t: &Subject, known: Option<i64>, keys: &[&str]) -> (i64, Vec<(String, i64)>) {
-    let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-    let read = ask(&t.store, ReadSchedules { known, keys }).await.unwrap();
+async fn read(t: &Subject) -> (i64, Vec<(String, i64)>) {
+    let read = ask(&t.store, ReadSchedules::first(9)).await.unwrap();
     assert_eq!(read.now_ms, START_MS);
     assert!(read.rows.iter().all(|row| row.record == format!("it's {}", row.version)));
-    let mut rows: Vec<_> = read.rows.into_iter().map(|row| (row.key, row.version)).collect();
-    rows.sort();
-    (read.edition, rows)
+    assert_eq!(read.has_schedules, !read.rows.is_empty());
+    (read.edition, read.rows.into_iter().map(|row| (row.key, row.version)).collect())
 }
 
 pub(super) async fn schedule_is_written_only_if_it_still_has_the_expected_version(t: Subject) {
@@ -34,26 +43,75 @@ pub(super) async fn schedule_is_written_only_if_it_still_has_the_expected_versio
     let removal = |expected| SwapSchedule { record: None, ..swap("k", expected, 9) };
     assert!(!swapped(swap("k", Some(1), 2)).await);
     assert!(!swapped(removal(None)).await);
-    assert_eq!(read(&t, None, &[]).await, (0, vec![]));
+    assert_eq!(read(&t).await, (0, vec![]));
     assert!(swapped(swap("k", None, 1)).await);
     assert!(swapped(swap("k", None, 1)).await, "a repeat recognizes its own write");
     assert!(!swapped(swap("k", None, 2)).await);
     assert!(swapped(swap("k", Some(1), -3)).await);
     assert!(!swapped(swap("k", Some(1), 4)).await);
     assert!(!swapped(removal(Some(1))).await);
-    assert_eq!(read(&t, None, &[]).await, (-3, vec![("k".into(), -3)]));
+    assert_eq!(read(&t).await, (-3, vec![("k".into(), -3)]));
     assert!(swapped(removal(Some(-3))).await);
-    assert_eq!(read(&t, Some(-3), &[]).await, (9, vec![]));
+    assert_eq!(read(&t).await, (9, vec![]));
 }
 
-pub(super) async fn schedule_read_returns_all_schedules_only_after_an_edit(t: Subject) {
+pub(super) async fn only_an_edit_changes_the_edition_of_schedules(t: Subject) {
     for request in [swap("k", None, 1), swap("meshwork 'x'", None, 2), tick(1, 3, 1)] {
         assert_eq!(ask(&t.store, request).await, Ok(Swapped::Yes));
     }
-    let all = vec![("k".into(), 3), ("meshwork 'x'".into(), 2)];
-    assert_eq!(read(&t, Some(2), &[]).await, (2, vec![]));
-    assert_eq!(read(&t, Some(2), &["k", "unknown"]).await, (2, vec![("k".into(), 3)]));
-    assert_eq!(read(&t, Some(1), &["k"]).await, (2, all));
+    assert_eq!(read(&t).await, (2, vec![("k".into(), 3), ("meshwork 'x'".into(), 2)]));
+}
+
+pub(super) async fn schedules_are_selected_by_each_of_their_indexes(t: Subject) {
+    use ScheduleSelection::{Ahead, Alerts, Declared, Due, Keys, Named};
+
+    let [ax, ay, bx, cz] = ["a x h", "a y h", "a-b x h", "é z h"];
+    for (name, ms) in [(cz, None), (bx, Some(0)), (ay, Some(0)), (ax, Some(5))] {
+        let at = ms.map(|ms| START_MS + ms);
+        let (due_ms, cursor_ms, alert_ms) = (at, at.map(|ms| ms - 100), at.map(|ms| ms + 1));
+        let index = ScheduleIndex {
+            name: key::split(name).1.into(),
+            is_declared: ms.is_none(),
+            due_ms,
+            cursor_ms,
+            alert_ms,
+        };
+        let request = SwapSchedule { index: index.clone(), ..swap(name, None, 1) };
+        assert_eq!(ask(&t.store, request).await, Ok(Swapped::Yes));
+        assert_eq!(ask(&t.store, ReadSchedules::one(name)).await.unwrap().rows[0].index, index);
+    }
+    let check = async |selection: ScheduleSelection, max, expected: &[&str]| {
+        let read =
+            ask(&t.store, ReadSchedules { selection: selection.clone(), max }).await.unwrap();
+        assert_eq!(Vec::from_iter(read.rows.iter().map(|row| &row.key)), expected, "{selection:?}");
+        (read.next_due_ms, read.cursor_max_ms)
+    };
+    let (a, due) = ("a".parse().unwrap(), |ms, key: &str| Due { after: (ms, key.into()) });
+    check(Keys(vec![bx.into(), "unknown".into(), ax.into()]), 9, &[ax, bx]).await;
+    check(Declared(vec![ay.into(), cz.into()]), 9, &[ay, cz]).await;
+    check(Declared(vec![]), 9, &[cz]).await;
+    check(key::listed(None, ax), 9, &[ay, bx, cz]).await;
+    check(key::listed(Some(&a), ""), 9, &[ax, ay]).await;
+    check(key::listed(Some(&a), ""), 1, &[ax]).await;
+    check(key::listed(Some(&a), cz), 9, &[]).await;
+    check(key::named(Some(&a), "x"), 9, &[ax]).await;
+    check(Named("x".into()), 9, &[ax, bx]).await;
+    check(Ahead(START_MS - 100), 9, &[ax]).await;
+    check(Alerts, 9, &[]).await;
+    assert_eq!(check(due(0, ""), 9, &[ay, bx]).await, (Some(START_MS + 5), Some(START_MS - 95)));
+    t.clock.advance(Duration::from_millis(6));
+    check(due(START_MS, ay), 9, &[bx, ax]).await;
+    check(Alerts, 2, &[ax, bx]).await;
+
+    // A write replaces the row's entry in every index.
+    assert_eq!(ask(&t.store, swap(ax, Some(1), 2)).await, Ok(Swapped::Yes));
+    assert_eq!(
+        ask(&t.store, SwapSchedule { record: None, ..swap(bx, Some(1), 2) }).await,
+        Ok(Swapped::Yes)
+    );
+    assert_eq!(check(due(0, ""), 9, &[ay]).await, (None, Some(START_MS - 100)));
+    check(Alerts, 9, &[ay]).await;
+    check(Named("x".into()), 9, &[]).await;
 }
 
 pub(super) async fn only_one_of_several_concurrent_writes_to_a_schedule_inserts_its_jobs(
@@ -85,7 +143,7 @@ pub(super) async fn schedule_write_changes_nothing_if_the_unique_key_of_its_job_
     }
     assert_eq!(ask(&t.store, unique(1, 3, 2)).await, Ok(Swapped::No));
     assert_eq!(ask(&t.store, unique(2, 3, 2)).await, Ok(Swapped::KeyHeld(id(1))));
-    assert_eq!(read(&t, None, &[]).await, (2, vec![("k".into(), 2)]));
+    assert_eq!(read(&t).await, (2, vec![("k".into(), 2)]));
     assert_eq!(ask(&t.store, Lookup { jobs: vec![id(2)] }).await, Ok(vec![]));
     ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!(ask(&t.store, unique(2, 3, 2)).await, Ok(Swapped::Yes));

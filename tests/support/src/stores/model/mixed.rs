@@ -204,10 +204,20 @@ fn record_step(ids: u64) -> BoxedStrategy<Step> {
     });
     let versions = (proptest::option::of(1_i64..3), 1_i64..3);
     let record = proptest::option::weighted(0.8, (0_u8..9).prop_map(|n| n.to_string()));
+    let time = || proptest::option::of((0_u64..20).prop_map(|ms| START_MS + ms));
+    let index = (select(vec!["x", "y"]), any::<bool>(), time(), time(), time()).prop_map(
+        |(name, is_declared, due_ms, cursor_ms, alert_ms)| ScheduleIndex {
+            name: name.into(),
+            is_declared,
+            due_ms,
+            cursor_ms,
+            alert_ms,
+        },
+    );
     prop_oneof![
-        5 => (select(vec!["p", "q"]), versions, record, any::<bool>(), proptest::option::of(tick)).prop_map(
-            |(key, (expected, version), record, is_edit, insert)| {
-                Step::SwapSchedule(SwapSchedule { key: key.into(), expected, version, record, is_edit, insert })
+        5 => (select(vec!["p", "q"]), versions, record, index, any::<bool>(), proptest::option::of(tick)).prop_map(
+            |(key, (expected, version), record, index, is_edit, insert)| {
+                Step::SwapSchedule(SwapSchedule { key: key.into(), expected, version, record, index, is_edit, insert })
             }
         ),
         1 => (0_i64..3, 1_i64..3).prop_map(|(known, ahead)| {

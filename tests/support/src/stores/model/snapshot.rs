@@ -132,9 +132,23 @@ impl Detail {
                 format!("{:?}", ask(&t.store, read).await.unwrap())
             }
             Self::Schedules => {
-                let mut schedules = ask(&t.store, ReadSchedules::default()).await.unwrap();
-                schedules.rows.sort_by_key(|row| row.key.clone());
-                format!("{} {:?}", schedules.edition, schedules.rows)
+                let mut reads = Vec::new();
+                for selection in [
+                    ReadSchedules::first(0).selection,
+                    ScheduleSelection::Declared(vec!["p".into()]),
+                    ScheduleSelection::Named("x".into()),
+                    ScheduleSelection::Due { after: (START_MS + 2, "p".into()) },
+                    ScheduleSelection::Ahead(START_MS + 9),
+                    ScheduleSelection::Alerts,
+                ] {
+                    let read = ask(&t.store, ReadSchedules { selection, max: 9 }).await.unwrap();
+                    let is_empty = !read.has_schedules;
+                    reads.push(Schedules { now_ms: 0, ..read });
+                    if is_empty {
+                        break;
+                    }
+                }
+                format!("{reads:?}")
             }
             Self::Census => {
                 let row = ask(&t.store, ReadCensus::default()).await.unwrap();

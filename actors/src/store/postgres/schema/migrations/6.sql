@@ -22,6 +22,43 @@ CREATE INDEX pause_ends ON meshwork.limit_pauses (end_ms);
 
 CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
 
+ALTER TABLE meshwork.schedules ADD COLUMN name text COLLATE "C" NOT NULL DEFAULT '',
+    ADD COLUMN is_declared boolean NOT NULL DEFAULT false, ADD COLUMN due_ms bigint, ADD COLUMN cursor_ms bigint,
+    ADD COLUMN alert_ms bigint;
+-- A key was the handler and the name. An added schedule becomes due, so that a node computes its times.
+DO $$
+DECLARE
+    -- The JSON operators refuse the escapes of NUL and of lone surrogates. Group 1 keeps escaped backslashes.
+    refused CONSTANT text := E'(\\\\\\\\)|\\\\u(?:0000|[dD][89a-fA-F]..)';
+    it record;
+    definition json;
+    its_tenant text;
+    its_name text;
+    is_added boolean;
+BEGIN
+    FOR it IN SELECT s.key, s.record AS body FROM meshwork.schedules s LOOP
+        definition := NULL;
+        its_tenant := NULL;
+        BEGIN
+            definition := regexp_replace(it.body, refused, E'\\1', 'g')::json -> 'definition';
+            its_tenant := regexp_replace(definition ->> 'job', refused, E'\\1', 'g')::json ->> 'tenant';
+        EXCEPTION WHEN data_exception THEN
+            -- An unreadable record is kept, in the default tenant.
+        END;
+        its_name := substr(it.key, strpos(it.key, ' ') + 1);
+        is_added := coalesce(definition ->> 'source', 'added') = 'added';
+        UPDATE meshwork.schedules s SET name = its_name, is_declared = NOT is_added, alert_ms = 0,
+            due_ms = CASE WHEN is_added THEN 0 END,
+            key = concat_ws(' ', coalesce(its_tenant, 'default'), its_name, split_part(it.key, ' ', 1))
+        WHERE s.key = it.key;
+    END LOOP;
+END $$;
+CREATE INDEX schedule_names ON meshwork.schedules (name, key);
+CREATE INDEX declared_schedules ON meshwork.schedules (key) WHERE is_declared;
+CREATE INDEX due_schedules ON meshwork.schedules (due_ms, key) WHERE due_ms IS NOT NULL;
+CREATE INDEX schedule_cursors ON meshwork.schedules (cursor_ms, key) WHERE cursor_ms IS NOT NULL;
+CREATE INDEX schedule_alerts ON meshwork.schedules (alert_ms, key) WHERE alert_ms IS NOT NULL;
+
 -- The old `job_states` becomes `successes`, and the other jobs move to a new table. No statement reads a success.
 DO $$
 DECLARE
