@@ -132,7 +132,7 @@ async fn count_words(web: &Mesh, folder: &Path, customer: &Tenant) -> Result<()>
     node.args(["--lease-term", "3s", "--payload-key-file", "payload.key"]);
     let _node = Worker(node.args(["--worker", "words=python3 worker.py"]).spawn()?);
     let job = web.trigger_schedule(ScheduleName::of(customer, "digest")).await?;
-    let count = web.outcome(&Ticket::<Words>::from_id(job)).await?.into_result()?;
+    let count = web.outcome(&Ticket::<Words>::of(job)).await?.into_result()?;
     ensure!(count.words == 3);
     Ok(())
 }
