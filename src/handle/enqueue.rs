@@ -126,7 +126,18 @@ impl MeshHandle {
         may_send()?;
         let batch = self.parent().iter().fold(batch, |batch, parent| batch.descend_from(parent));
         self.check(batch.requests())?;
+        self.check_costs(batch.requests()).await?;
         self.backend.enqueue(batch).await
+    }
+
+    /// Refuses a job whose cost can never fit into the rate of its limit key.
+    async fn check_costs(&self, jobs: &[UntypedEnqueue]) -> Result<(), EnqueueError> {
+        if jobs.iter().all(|it| it.limit_costs.is_none()) {
+            return Ok(());
+        }
+        // The box keeps the futures of jobs without costs small.
+        let rules = Box::pin(self.backend.admin()?.limit_rules()).await?;
+        Ok(jobs.iter().flat_map(|it| &it.limit_costs).try_for_each(|it| rules.check_costs(it))?)
     }
 
     /// Waits until the job has finished, on any node, and returns its outcome.
@@ -259,7 +270,9 @@ impl MeshHandle {
         let job = self.adopt(job);
         self.check(job.request())?;
         let is_shared = job.is_shared();
-        let recorded = self.backend.call(job.into_untyped()?, J::NAME, is_shared).await?;
+        let job = job.into_untyped()?;
+        self.check_costs(std::slice::from_ref(&job)).await?;
+        let recorded = self.backend.call(job, J::NAME, is_shared).await?;
         Ok(Outcome::try_from(recorded)?.into_result()?)
     }
 }

@@ -22,6 +22,7 @@ mod pauses;
 
 pub use meshwork_actors::admin::LimitError;
 pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
+pub use meshwork_protocol::job::costs::{CostError, LimitCosts};
 pub use meshwork_protocol::store::limits::pauses::Pause;
 pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,

@@ -105,7 +105,7 @@ impl MeshHandle {
 }
 
 impl JobContext {
-    /// [Pauses](MeshHandle::pause_limit_key) this job's limit key on all nodes for `time`, and returns
+    /// [Pauses](MeshHandle::pause_limit_key) this job's limit keys on all nodes for `time`, and returns
     /// an error that [snoozes](JobError::snooze) the job for as long.
     ///
     /// Use this when a service answers with status 429. The pause is stored before the job frees its
@@ -127,14 +127,17 @@ impl JobContext {
     /// ```
     #[doc(alias = "429", alias = "rate_limited")]
     pub async fn pause_and_snooze(&self, time: Duration, reason: impl Display) -> JobError {
-        let note = match (&self.0.job.spec.terms.limit, self.mesh()) {
-            (_, Err(_)) => String::new(),
-            (None, _) => " (the job has no limit key to pause)".into(),
-            (Some(key), Ok(mesh)) => match mesh.pause_limit_key(key, time).await {
-                Ok(_) => String::new(),
-                Err(error) => format!(" (failed to pause the limit key: {error})"),
-            },
-        };
+        let (terms, mut note) = (&self.0.job.spec.terms, String::new());
+        if let Ok(mesh) = self.mesh() {
+            if terms.limit_keys().next().is_none() {
+                note = " (the job has no limit key to pause)".into();
+            }
+            for key in Vec::from_iter(terms.limit_keys()) {
+                if let Err(error) = mesh.pause_limit_key(key, time).await {
+                    note = format!(" (failed to pause the limit key: {error})");
+                }
+            }
+        }
         JobError::snooze(time, format!("{reason}{note}"))
     }
 }

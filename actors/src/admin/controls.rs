@@ -4,8 +4,9 @@ use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::limits::changes::resolve;
+use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::limits::pauses::{ListPauses, Pause, PauseChange, PauseGate};
-use meshwork_protocol::store::limits::rules::{InvalidLimit, Limit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{InvalidLimit, Limit, LimitStatus, LimitTarget};
 use meshwork_protocol::store::{
     RequestDrain, SetLimit, SetPaused, StoreError, StoreResult, WasQueueUsed,
 };
@@ -88,6 +89,15 @@ impl Admin<'_> {
             self.wake();
         }
         Ok(has_changed)
+    }
+
+    /// Reads the rules of mesh-wide limits, without the pauses.
+    pub async fn limit_rules(self) -> StoreResult<Rules> {
+        let mut rules = Rules::default();
+        for LimitStatus { target, limit, is_default, .. } in self.limits(Some(0)).await? {
+            rules.set(&SetLimit { target, limit: Some(limit), is_default });
+        }
+        Ok(rules)
     }
 
     /// Pauses or resumes a limit key or a tenant. Returns whether anything changed.

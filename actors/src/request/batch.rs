@@ -110,8 +110,8 @@ impl Batch {
     /// Adds a job whose type is known only at run time.
     pub fn push_untyped(&mut self, job: UntypedEnqueue) {
         if let Ok(jobs) = &mut self.jobs {
-            match job.checked_debounce() {
-                Ok(_) => jobs.push(job),
+            match job.check_combinations() {
+                Ok(()) => jobs.push(job),
                 Err(error) => self.jobs = Err(error),
             }
         }

@@ -12,6 +12,7 @@ use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::envelope;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::retries::UNCOUNTED;
 use meshwork_protocol::job::trace::TraceContext;
@@ -183,6 +184,8 @@ pub struct UntypedEnqueue {
     pub trace: Option<TraceContext>,
     /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
     pub limit: Option<Arc<str>>,
+    /// Limit keys with their costs. See [`Enqueue::limit_cost`].
+    pub limit_costs: Option<LimitCosts>,
     /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
     pub debounce: Option<Arc<str>>,
     /// The quiet period, 1 ms to 365 days. A debounced job runs once this much time has passed
@@ -336,6 +339,24 @@ impl<J: Job> Enqueue<J> {
         let key = key.as_ref();
         self.change(|request| {
             request.limit = Some(checked_limit_key(key)?);
+            Ok(())
+        })
+    }
+
+    /// Adds a [limit key](Self::limit), from whose rate each start of the job takes `cost` tokens.
+    ///
+    /// A job has up to four limit keys, including the one from [`limit`](Self::limit), whose cost
+    /// is 1. It starts only when all of them have room, and then holds one permit of each.
+    ///
+    /// `cost` must be between 1 and 1,000,000. Enqueueing fails with [`EnqueueError::Cost`] if it
+    /// exceeds the burst of the key's rate.
+    #[doc(alias = "tokens", alias = "weight")]
+    #[must_use]
+    pub fn limit_cost(self, key: impl AsRef<str>, cost: u32) -> Self {
+        let key = key.as_ref();
+        self.change(|request| {
+            let known = request.limit_costs.iter().flat_map(LimitCosts::iter);
+            request.limit_costs = Some(LimitCosts::new(known.chain([(key, cost)]))?);
             Ok(())
         })
     }
@@ -600,7 +621,7 @@ impl<J: Job> Enqueue<J> {
     /// Returns the first [`EnqueueError`] caused by the job's arguments or by a builder method.
     pub fn into_untyped(self) -> Result<UntypedEnqueue, EnqueueError> {
         let request = self.request?;
-        request.checked_debounce()?;
+        request.check_combinations()?;
         Ok(request)
     }
 }
@@ -704,6 +725,7 @@ impl UntypedEnqueue {
             after: Vec::new(),
             trace: traces::current(),
             limit: None,
+            limit_costs: None,
             debounce: None,
             debounce_for: None,
             debounce_max: None,
@@ -724,13 +746,15 @@ impl UntypedEnqueue {
     ) -> JobSpec {
         // Invalid options were rejected when the request was sent.
         let debounce = self.checked_debounce().unwrap_or_default();
+        let limit_costs = self.checked_costs().unwrap_or_default();
         let due = debounce.as_ref().map_or(self.due, Debounce::due);
         let terms = Terms {
             at_most_once: self.at_most_once,
             unique: self.unique,
             expires: self.expires,
             serial: self.serial,
-            limit: self.limit,
+            limit: self.limit.filter(|_| limit_costs.is_none()),
+            limit_costs,
             debounce,
             queue: self.queue.filter(|queue| queue.as_str() != QueueName::DEFAULT),
             inherits: Inherits::default(),
@@ -798,6 +822,21 @@ impl UntypedEnqueue {
             _ => return Ok(debounce),
         };
         Err(DebounceError::Conflict { option, reason }.into())
+    }
+
+    /// Returns all limit keys of a job that has costs.
+    fn checked_costs(&self) -> Result<Option<LimitCosts>, EnqueueError> {
+        Ok(match (&self.limit, &self.limit_costs) {
+            (Some(key), Some(costs)) => {
+                Some(LimitCosts::new([(&**key, 1)].into_iter().chain(costs.iter()))?)
+            }
+            (_, costs) => costs.clone(),
+        })
+    }
+
+    /// Checks the options that depend on each other.
+    pub(super) fn check_combinations(&self) -> Result<(), EnqueueError> {
+        self.checked_debounce().and(self.checked_costs()).map(drop)
     }
 
     fn check_attempts(&self) -> Result<(), EnqueueError> {

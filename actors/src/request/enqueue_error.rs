@@ -67,6 +67,9 @@ pub enum EnqueueError {
     /// The limit key is empty, longer than 256 bytes, or has a control character.
     #[error("the limit key {0:?} is not valid; use {LIMIT_KEY_RULE}")]
     BadLimitKey(String),
+    /// The limit keys or their costs are invalid, or a cost exceeds the burst of its key's rate.
+    #[error(transparent)]
+    Cost(#[from] meshwork_protocol::job::costs::CostError),
     /// The debounce options are invalid, or contradict another option.
     #[error(transparent)]
     Debounce(#[from] DebounceError),

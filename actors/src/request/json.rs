@@ -151,13 +151,14 @@ impl JobJson {
             trace: it.traceparent.and_then(|parent| TraceContext::new(&parent, &tracestate)),
             after: it.after.unwrap_or_default(),
             limit: it.limit.as_deref().map(checked_limit_key).transpose()?,
+            limit_costs: it.limit_costs,
             debounce: it.debounce.map(Into::into),
             debounce_for: it.debounce_for,
             debounce_max: it.debounce_max,
             metadata: it.metadata,
             ..new
         };
-        request.checked_debounce()?;
+        request.check_combinations()?;
         Ok(request)
     }
 
@@ -225,9 +226,9 @@ pub fn read_jobs(text: &[u8]) -> Result<Vec<UntypedEnqueue>, JsonError> {
 ///
 /// # Errors
 ///
-/// Returns an error if the request's arguments are not JSON, or its debounce options are invalid.
+/// Returns an error if the request's arguments are not JSON, or its options contradict each other.
 pub fn write_job(request: &UntypedEnqueue) -> Result<String, EnqueueError> {
-    request.checked_debounce()?;
+    request.check_combinations()?;
     // The JSON form omits the origin and the time of acceptance, so use placeholders.
     let origin = NodeId::new("json").expect("visible text");
     let mut options = EnqueueOptions::from(&request.clone().into_job(&origin, 0, &BTreeMap::new()));

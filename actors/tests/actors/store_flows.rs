@@ -75,7 +75,9 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE job_states DROP named_by; ALTER TABLE job_states DROP named_run;
         DROP INDEX meshwork_tenant_jobs; DROP INDEX meshwork_resuming; ALTER TABLE job_states DROP postponement;
         ALTER TABLE handler_defaults DROP has_failure_handler;
-        DROP TABLE meshwork_limit_pauses;
+        DROP TABLE meshwork_limit_pauses; ALTER TABLE job_states DROP limit_costs;
+        ALTER TABLE limit_wakes DROP saved_tokens; ALTER TABLE limit_wakes DROP saved_until_ms;
+        ALTER TABLE limit_wakes DROP saved_priority; ALTER TABLE limit_wakes DROP saved_due_ms; ALTER TABLE limit_wakes DROP saved_seq;
         DROP INDEX meshwork_failed_keys; DROP INDEX meshwork_failed_leaders;
         CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key) WHERE state = 6;
         DROP INDEX due_of; ALTER TABLE job_states DROP has_key;

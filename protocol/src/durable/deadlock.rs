@@ -13,6 +13,7 @@ use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::store::JobRow;
 use crate::store::actors::state::{State, StateKey};
+use crate::store::limits::gates::Names;
 use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
 
 /// How often, on average, a job checks for a deadlock while it awaits the result of a stored
@@ -34,22 +35,22 @@ pub fn shared_limits(
     caller: &JobSpec,
     message: &JobSpec,
 ) -> Vec<(LimitTarget, u32)> {
-    let shared = |scope: LimitScope| {
-        let name = scope.of(caller).filter(|name| Some(*name) == scope.of(message))?;
+    let shared = |(scope, name): (LimitScope, &str)| {
+        scope.names(message).find(|other| *other == name)?;
         let rules = limits.iter().filter(|it| it.target.scope == scope && it.target.matches(name));
         let rule = rules.max_by_key(|it| it.target.prefix().map_or(usize::MAX, str::len))?;
         let permits =
             rule.limit.concurrency.filter(|permits| rule.in_use >= u64::from(*permits))?;
         Some((LimitTarget::new(scope, name), permits))
     };
-    LimitScope::ALL.into_iter().filter_map(shared).collect()
+    Names::of(caller).iter().filter_map(shared).collect()
 }
 
 /// Returns the delay before the next deadlock check of `caller`, given the `last` delay.
 pub fn next_check_delay(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> Duration {
     let is_limited = limits.iter().any(|it| {
         it.limit.concurrency.is_some()
-            && it.target.scope.of(caller).is_some_and(|name| it.target.matches(name))
+            && it.target.scope.names(caller).any(|name| it.target.matches(name))
     });
     if is_limited { DEADLOCK_CHECK_EVERY } else { (last * 2).min(DEADLOCK_CHECK_EVERY_MAX) }
 }

@@ -1,5 +1,6 @@
 //! The job data model: specifications, claims, states, retry policy and recorded outcomes.
 
+pub mod costs;
 pub mod decode;
 pub mod defaults;
 mod disposition;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::envelope::Locked;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
+use crate::job::costs::LimitCosts;
 use crate::job::defaults::Inherits;
 use crate::job::encoding::{FatalMistake, Halted, TimerOrigin};
 use crate::job::metadata::Metadata;
@@ -169,6 +171,8 @@ pub struct Terms {
     pub serial: Option<Arc<str>>,
     /// The limit key. The job counts against the mesh-wide limit whose pattern matches this key.
     pub limit: Option<Arc<str>>,
+    /// The limit keys with their costs. If this is set, `limit` is not.
+    pub limit_costs: Option<LimitCosts>,
     /// The [debounce](crate::store::jobs::debounce) options. They cannot be combined with a unique
     /// key, a serial key, an expiry or prerequisites.
     pub debounce: Option<Debounce>,
@@ -232,7 +236,12 @@ impl Terms {
 
     /// Returns `true` if the job has a key that keeps other jobs from running beside it.
     pub fn has_key(&self) -> bool {
-        self.is_exclusive() || self.unique.is_some() || self.limit.is_some()
+        self.is_exclusive() || self.unique.is_some() || self.limit_keys().next().is_some()
+    }
+
+    /// Iterates over the job's limit keys.
+    pub fn limit_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.limit.iter().chain(self.limit_costs.iter().flat_map(LimitCosts::keys))
     }
 
     /// Returns the jobs that this job waits for.

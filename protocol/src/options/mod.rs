@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 pub use self::value::OptionKind;
 use self::value::Value;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
+use crate::job::costs::LimitCosts;
 use crate::job::metadata::Metadata;
 use crate::job::{Due, JobSpec, Overrides, Prerequisite, Terms};
 
@@ -156,6 +157,9 @@ options! {
     serial: String { sql: "serial_key" }
     /// Limit key: jobs with the same key share the mesh-wide limit whose pattern matches it.
     limit: String { sql: "limit_key" }
+    /// Up to four limit keys, each with the number of tokens that a start takes from its rate. The job
+    /// starts when all of them have room.
+    limit_costs: LimitCosts {}
     /// Debounce key: the job replaces a waiting job with the same tenant, handler and key, or runs once
     /// after a running one.
     debounce: String { sql: "debounce_key" }
@@ -213,6 +217,7 @@ impl From<&JobSpec> for EnqueueOptions {
             expires,
             serial,
             limit,
+            limit_costs,
             debounce,
             named_by: _,
             queue,
@@ -243,6 +248,7 @@ impl From<&JobSpec> for EnqueueOptions {
             unique: unique.as_deref().map(Into::into),
             serial: serial.as_deref().map(Into::into),
             limit: limit.as_deref().map(Into::into),
+            limit_costs: limit_costs.clone(),
             debounce: debounce.as_ref().map(|it| it.key.to_string()),
             debounce_for: debounce.as_ref().map(|it| Duration::from_millis(it.quiet_ms)),
             debounce_max: debounce.as_ref().and_then(|it| it.max_ms).map(Duration::from_millis),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::times::{parse_duration, parse_time, write_duration, write_time};
 use crate::id::{JobId, QueueName, Tenant};
 use crate::job::Prerequisite;
+use crate::job::costs::LimitCosts;
 use crate::job::metadata::Metadata;
 use crate::store::limits::rules::excerpt;
 
@@ -23,6 +24,7 @@ pub enum OptionKind {
     Switch,
     Jobs,
     Map,
+    Costs,
 }
 
 pub(super) trait Value: Sized {
@@ -60,6 +62,7 @@ plain! {
     u32: OptionKind::Integer { min: 0, max: u32::MAX as i64 },
     bool: OptionKind::Switch,
     Metadata: OptionKind::Map,
+    LimitCosts: OptionKind::Costs,
 }
 
 impl Value for Duration {

@@ -99,7 +99,7 @@ impl<'a> Blockers<'a> {
             let key = tally.limit_key.as_deref().filter(|_| is_held || is_parked);
             let names =
                 [key, tally.tenant.as_deref(), Some(queue.as_str()), Some(handler.as_str())];
-            for (scope, name, limit) in self.rules.gates(Names(names)) {
+            for (scope, name, limit) in self.rules.gates(Names(names, None)) {
                 let (_, gate) =
                     self.gates.entry((scope, name)).or_insert((limit, GateBacklog::default()));
                 if tally.status == JobStatus::Running {

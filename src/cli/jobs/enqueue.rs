@@ -21,7 +21,11 @@ pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
         let flags = JobJson::parse(&serde_json::to_vec(&args.options)?)?;
         let mut flags = JobJson { handler: args.handler.clone(), ..flags };
         flags.options.tenant = or_running_tenant(flags.options.tenant)?;
-        let maker = JobFactory::new(flags, store.call(Leases).await?);
+        let may_have_costs = flags.options.limit_costs.is_some() || args.from.is_some();
+        let mut maker = JobFactory::new(flags, store.call(Leases).await?);
+        if may_have_costs {
+            maker.rules = admin.limit_rules().await?;
+        }
         Ok(match &args.from {
             None => {
                 let arguments = args.arguments.as_deref().unwrap_or("null");

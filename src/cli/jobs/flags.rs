@@ -45,6 +45,11 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
                 let map = serde_json::from_str::<crate::jobs::Metadata>(text);
                 map.map(|map| json!(map)).map_err(|error| format!("{error}; {example}"))
             }),
+            OptionKind::Costs => flag.value_name("JSON").value_parser(|text: &str| {
+                let example = r#"expected limit keys with costs, such as {"llm/tokens": 3000}"#;
+                let costs = serde_json::from_str::<crate::limits::LimitCosts>(text);
+                costs.map(|costs| json!(costs)).map_err(|error| format!("{error}; {example}"))
+            }),
             OptionKind::Switch => flag.action(ArgAction::SetTrue),
             OptionKind::Jobs => flag
                 .value_name("UUID")

@@ -3,6 +3,7 @@
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::request::json::JobJson;
 use meshwork_protocol::id::Owner;
+use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde_json::value::RawValue;
 
@@ -11,11 +12,13 @@ pub(super) struct JobFactory {
     /// The job that the flags describe, which supplies the defaults of each line.
     flags: JobJson,
     placer: Placer,
+    /// The limits that the jobs' costs must fit into.
+    pub(super) rules: Rules,
 }
 
 impl JobFactory {
     pub(super) fn new(flags: JobJson, leases: Vec<LeaseRow>) -> Self {
-        Self { flags, placer: Placer::new(leases) }
+        Self { flags, placer: Placer::new(leases), rules: Rules::default() }
     }
 
     /// Builds the job that the command line describes.
@@ -46,6 +49,9 @@ impl JobFactory {
             return Err("no handler: set `handler` in the line, or pass HANDLER".into());
         }
         let request = job.into_request().map_err(|e| e.to_string())?;
+        if let Some(costs) = &request.limit_costs {
+            self.rules.check_costs(costs).map_err(|e| e.to_string())?;
+        }
         self.placer.place(request).map_err(|e| e.to_string())
     }
 

@@ -33,6 +33,7 @@ fn examples(name: &str, prerequisite: JobId) -> [Options; 3] {
         json!({
             "at": "2130-01-01T06:00:00.250Z", "expires_at": "2131-01-01T06:00:00.000Z",
             "at_most_once": true, "max_attempts": 1, "metadata": { "locale": "de" },
+            "limit_costs": { "llm/tökens": 3000, "partner/acme": 1 },
         }),
         json!({ "debounce": "edits", "debounce_for": "1h", "debounce_max": "2d", "max_attempts": 2 }),
     ];
@@ -86,6 +87,7 @@ fn built(options: &Options) -> Enqueue<Echo> {
         "unique" => job.unique(text(value)),
         "serial" => job.serial(text(value)),
         "limit" => job.limit(text(value)),
+        "limit_costs" => job.limit("partner/acme").limit_cost("llm/tökens", 3_000),
         "debounce" => job.debounce(text(value), duration(&options["debounce_for"])),
         "debounce_max" => job.debounce_max(duration(value)),
         "after" => job.after(text(&value[0]).parse::<JobId>().unwrap()),
@@ -107,7 +109,7 @@ fn flags(options: &Options) -> String {
         let name = option.name.replace('_', "-");
         match option.kind {
             OptionKind::Switch => format!(" --{name}"),
-            OptionKind::Map => format!(" --{name} '{value}'"),
+            OptionKind::Map | OptionKind::Costs => format!(" --{name} '{value}'"),
             OptionKind::Jobs => format!(" --{name} {}", value[0]),
             _ => format!(" --{name} {value}"),
         }
@@ -124,7 +126,7 @@ fn literal(option: &JobOption, value: &Value) -> String {
         OptionKind::Duration => format!("'{} ms'", duration(value).as_millis()),
         OptionKind::Integer { .. } | OptionKind::Switch => value.to_string(),
         OptionKind::Jobs => format!("'{{{}}}'", text(&value[0])),
-        OptionKind::Map => format!("'{value}'"),
+        OptionKind::Map | OptionKind::Costs => format!("'{value}'"),
         OptionKind::Id | OptionKind::Name | OptionKind::Text | OptionKind::Time => {
             format!("'{}'", text(value))
         }
@@ -201,6 +203,35 @@ impl Site {
                 site.compare(way, options).await;
             }
         }
+        site.check_refused_costs().await;
+    }
+
+    /// Asserts that the front ends that can reply refuse a cost above its key's burst.
+    async fn check_refused_costs(&self) {
+        self.run("limits set 'llm/*' --rate 2999/1m");
+        let message = "is 3000, but its limit has a burst of 2999; raise the burst";
+        let options = json!({ "limit_costs": { "llm/a": 3000 } });
+        let options = options.as_object().unwrap();
+        let job = || Enqueue::new(&Echo(json!(7))).limit_cost("llm/a", 3_000);
+        let command = format!("meshwork enqueue echo 7{} --db '{}' 2>&1", flags(options), self.db);
+        let mut errors = vec![
+            self.shop.mesh.enqueue(job()).await.unwrap_err().to_string(),
+            self.shop.mesh.call(job()).await.unwrap_err().to_string(),
+            self.client.enqueue(job()).await.unwrap_err().to_string(),
+            self.shop.api.expect(400, "POST /jobs", &object(options)).await.to_string(),
+            self.dir.run(1, &command),
+        ];
+        if let Database::Postgres(name) = &self.database {
+            let attempt = format!(
+                "CREATE FUNCTION refusal() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+                    RETURN meshwork.enqueue_json('{}'::text);
+                EXCEPTION WHEN invalid_parameter_value THEN RETURN SQLERRM; END $$",
+                object(options)
+            );
+            SERVER.ask(name, &attempt);
+            errors.push(SERVER.ask(name, "SELECT refusal()"));
+        }
+        assert!(errors.iter().all(|error| error.contains(message)), "{errors:#?}");
     }
 
     fn run(&self, words: &str) -> String {

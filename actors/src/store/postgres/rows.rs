@@ -181,6 +181,7 @@ impl<'a> EncodedJob<'a> {
                 inherits: Default::default(),
                 queue: fields.text()?.map(QueueName::new).transpose()?,
                 limit: fields.text()?.map(Into::into),
+                limit_costs: fields.text()?.map(serde_json::from_str).transpose()?,
                 metadata: fields.text()?.and_then(Metadata::from_json),
             },
         };

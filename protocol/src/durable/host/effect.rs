@@ -21,6 +21,7 @@ use crate::wire::nudge::Nudge;
 
 /// An input of the host.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost every call an allocation")]
 pub enum Input {
     /// A caller on this node awaits the result of a job. It gets one [`Effect::Reply`].
     Call {

@@ -73,8 +73,8 @@ impl Invariant for MeshConcurrency {
 pub(super) struct MeshRates {
     jobs: BTreeMap<JobId, Arc<JobSpec>>,
     /// For each gate, the times in milliseconds at which jobs have started since its limit last
-    /// changed.
-    starts: BTreeMap<Gate, Vec<(JobId, u64)>>,
+    /// changed, each with its cost.
+    starts: BTreeMap<Gate, Vec<(JobId, u64, u128)>>,
     limits: BTreeMap<Gate, Limit>,
 }
 
@@ -99,7 +99,7 @@ impl Invariant for MeshRates {
         let counted = || applied.changes.iter().filter(|it| !table.is_wake(&it.job));
         for change in counted().filter(|_| matches!(applied.call, SimStoreCall::Unstart(..))) {
             for starts in self.starts.values_mut() {
-                let last = starts.iter().rposition(|(job, _)| *job == change.job);
+                let last = starts.iter().rposition(|(job, ..)| *job == change.job);
                 last.filter(|_| runs(&change.before)).map(|at| starts.remove(at));
             }
         }
@@ -112,8 +112,13 @@ impl Invariant for MeshRates {
                 if self.limits.insert((scope, name.into()), limit) != Some(limit) {
                     starts.clear();
                 }
-                starts.push((job.id, now_ms));
-                for (count, since_ms) in (1..).zip(starts.iter().rev().map(|(_, at)| now_ms - at)) {
+                let cost = u128::from(Names::of(job).cost(scope, name));
+                starts.push((job.id, now_ms, cost));
+                // A job whose cost is above the burst starts on a full bucket, and later jobs repay it.
+                let (burst, mut count) = (burst.max(cost), 0);
+                for (_, at_ms, cost) in starts.iter().rev() {
+                    let since_ms = now_ms - at_ms;
+                    count += cost;
                     if count > burst + u128::from(since_ms) * u128::from(rate) / per.as_millis() {
                         return Err(format!("{count} starts of {scope:?} {name} in {since_ms} ms"));
                     }

@@ -16,6 +16,7 @@ pub(super) fn vary(flow: &JobSpec, mut step: SaveStep) -> SaveStep {
     for (nth, job) in step.jobs.iter_mut().enumerate() {
         let spec = Arc::make_mut(&mut job.spec);
         spec.terms.limit.clone_from(&flow.terms.limit);
+        spec.terms.limit_costs.clone_from(&flow.terms.limit_costs);
         if step.child_kind == ChildKind::Undo {
             let key = [Some("a"), Some("b"), None][usize::from(spec.id.as_bytes()[15] % 3)];
             spec.terms.serial = key.map(Into::into);

@@ -15,7 +15,7 @@ pub struct NewJob {
     /// The preferred node: the owner of the job's routing key, or the node that accepted the job.
     pub affinity: NodeId,
     /// Whether to insert the job already claimed by the inserting owner (token 1, attempt 1).
-    /// Ignored if the job is not due, waits for its serial key or for prerequisites, or is not
+    /// Ignored if the job is not due, waits for its serial key or for prerequisites, has costs, or is not
     /// [admitted](crate::store::limits::gates::admit_insert) by a mesh-wide limit.
     pub claim: bool,
     /// Whether to also start the job if it is claimed, so that its handler can run right after the
@@ -33,7 +33,9 @@ impl NewJob {
             && self.affinity == *node
             && self.spec.due == crate::job::Due::AtOnce
             && self.spec.may_start_at_once()
-            && !(terms.is_exclusive() || terms.limit.is_some() || terms.inherits.any())
+            && !(terms.is_exclusive()
+                || terms.limit_keys().next().is_some()
+                || terms.inherits.any())
             && terms.named_by.is_none()
     }
 }

@@ -1,5 +1,6 @@
 //! The shared bounds of mesh-wide limits, each with the reason for its value.
 
+use crate::job::costs::LIMIT_KEYS_MAX;
 use crate::store::bounds::{CLAIM_MAX, SETTLE_MAX};
 
 /// The maximum number of replaced debounced jobs that receive their outcome in one transaction.
@@ -33,8 +34,8 @@ pub const TOKEN_BATCH_US: u64 = 25_000;
 pub const RIVALS_MAX: usize = 64;
 
 /// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most
-/// four.
-pub const BUCKETS_FORGOTTEN_MAX: usize = 4 * CLAIM_MAX;
+/// one per gate.
+pub const BUCKETS_FORGOTTEN_MAX: usize = (LIMIT_KEYS_MAX + 3) * CLAIM_MAX;
 
 /// The maximum number of ended pauses that one request deletes. Each request adds at most one.
 pub const PAUSES_FORGOTTEN_MAX: usize = 256;

@@ -2,7 +2,7 @@
 //!
 //! A *rule* gives a [`Limit`] to every name that its [`LimitTarget`] matches. Each such name has a
 //! *gate* of its own, so `partner/*` limits `partner/a` and `partner/b` separately. A job has to
-//! pass up to four gates: those of its limit key, tenant, queue and handler.
+//! pass the gates of its limit keys, tenant, queue and handler.
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub const LIMIT_PERIOD_MAX: Duration = Duration::from_secs(86_400);
 #[repr(u8)]
 #[non_exhaustive]
 pub enum LimitScope {
-    /// The job's limit key, which `Enqueue::limit` sets.
+    /// The job's limit keys, which `Enqueue::limit` and `Enqueue::limit_cost` set.
     Key = 0,
     /// The job's tenant.
     Tenant = 1,
@@ -60,7 +60,14 @@ impl LimitScope {
         }
     }
 
-    /// Returns the name that `job` has in this scope.
+    /// Iterates over the names that `job` has in this scope. Only limit keys can be several.
+    #[doc(hidden)]
+    pub fn names(self, job: &JobSpec) -> impl Iterator<Item = &str> {
+        let costs = job.terms.limit_costs.iter().filter(move |_| self == Self::Key);
+        self.of(job).into_iter().chain(costs.flat_map(|it| it.iter().map(|(key, _)| key)))
+    }
+
+    /// Returns the name that `job` has in this scope, apart from limit keys with costs.
     #[doc(hidden)]
     pub fn of(self, job: &JobSpec) -> Option<&str> {
         match self {
@@ -255,7 +262,7 @@ impl Limit {
     /// Limits how many attempts start per period, on average.
     ///
     /// `starts` must be between 1 and 1,000,000. `per` must be between 1 ms and 24 hours, and is
-    /// rounded up to whole milliseconds.
+    /// rounded up to whole milliseconds. A job with a cost counts as that many starts.
     #[must_use]
     pub fn rate(mut self, starts: u32, per: Duration) -> Self {
         let ms = u64::try_from(per.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);

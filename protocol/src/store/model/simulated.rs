@@ -9,7 +9,8 @@ use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec, JobState};
 use crate::sort::OrderBy;
 use crate::store::clock::StoreTime;
-use crate::store::limits::gates::{Bucket, Gate, GateRows, Names, Rules, closed_gate};
+use crate::store::limits::bounds::WAKE_FALLBACK_MS;
+use crate::store::limits::gates::{Bucket, Gate, GateRows, Names, Rules, Saving, closed_gate};
 use crate::store::limits::rules::LimitScope;
 
 /// The table as it would be if the nodes that are up released their unstarted claims.
@@ -37,6 +38,10 @@ impl GateRows for Unclaimed<'_> {
 
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         self.table.bucket(gate)
+    }
+
+    fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
+        self.table.bucket_and_savings(gate)
     }
 }
 
@@ -71,8 +76,14 @@ impl JobTable {
     /// Returns `true` if the job's limit key or tenant is paused.
     pub(crate) fn has_paused_gate(&self, now: StoreTime, job: &JobId) -> bool {
         let Some(row) = self.seqs.get(job).map(|seq| &self.rows[seq]) else { return false };
-        let end_ms = |scope: LimitScope| self.gates.rules.pause_end(scope, scope.of(&row.spec)?);
-        LimitScope::ALL.into_iter().filter_map(end_ms).any(|ms| ms > now.monotonic_ms)
+        let end_ms = |(scope, name)| self.gates.rules.pause_end(scope, name);
+        Names::of(&row.spec).iter().filter_map(end_ms).any(|ms| ms > now.monotonic_ms)
+    }
+
+    /// Returns `true` if one of the job's limit keys is still saving up for a job.
+    fn waits_for_saving(&self, now: StoreTime, job: &JobSpec) -> bool {
+        let mut savings = job.terms.limit_keys().flat_map(|key| self.gates.wakes.savings(key));
+        savings.any(|it| it.until_ms > now.monotonic_ms + WAKE_FALLBACK_MS)
     }
 
     /// Replaces the limit rules without updating anything that depends on them, to simulate a
@@ -113,8 +124,12 @@ impl JobTable {
         let mut closed = closed_gate(&self.gates.rules, &rows, now.monotonic_ms);
         let mut with_scopes = |row: &'a TableRow| {
             let is_closed = |scope: &LimitScope| {
-                let names = scope.of(&row.spec).map(|name| Names::only(*scope, name));
+                let names = match (scope, &row.spec.terms.limit_costs) {
+                    (LimitScope::Key, Some(costs)) => Some(Names([None; 4], Some(costs))),
+                    _ => scope.of(&row.spec).map(|name| Names::only(*scope, name)),
+                };
                 names.is_some_and(|names| closed(names).is_ok_and(|gate| gate.is_some()))
+                    || (*scope == LimitScope::Key && self.waits_for_saving(now, &row.spec))
             };
             (&*row.spec, LimitScope::ALL.into_iter().filter(is_closed).collect())
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::{Due, Prerequisite, Terms};
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, StoreFaults, World};
@@ -25,7 +26,7 @@ fn order(rng: &mut fastrand::Rng, has_limits: bool) -> JobPlan {
         };
         (takes, act)
     });
-    JobPlan {
+    let mut plan = JobPlan {
         tenant: tenant.parse().expect("a valid name"),
         play: AttemptScript { attempts: attempts.collect() },
         key: (rng.u32(0..3) == 0).then(|| rng.u32(0..5).to_string()),
@@ -44,7 +45,12 @@ fn order(rng: &mut fastrand::Rng, has_limits: bool) -> JobPlan {
             limit: (has_limits && rng.u32(0..4) > 0).then(|| format!("k{}", rng.u32(0..3)).into()),
             ..Terms::default()
         },
+    };
+    if let Some(key) = plan.terms.limit.take_if(|_| rng.u32(..3) == 0) {
+        let other = format!("k{}", rng.u32(0..3));
+        plan.terms.limit_costs = LimitCosts::new([(&*key, 1), (&other, rng.u32(1..=2))]).ok();
     }
+    plan
 }
 
 fn after(job: JobId, must_succeed: bool) -> Prerequisite {

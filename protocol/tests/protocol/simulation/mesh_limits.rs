@@ -17,8 +17,8 @@ use meshwork_protocol::time::Instant;
 use super::chaos::chaos;
 use super::jobs_common::{ms, settle, small, swim};
 
-const NODES: usize = 3;
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const NODES: usize = 3;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 fn at_once(jobs: u32) -> Limit {
     Limit::new().concurrency(jobs)
@@ -29,7 +29,7 @@ fn per_second(starts: u32) -> Limit {
 }
 
 /// Returns a mesh of three nodes with eight slots each and default settings.
-fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
+pub(super) fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
     let config = JobsConfig { deque: DequeConfig::default(), slots: 8, ..small() };
     let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), NODES);
     world.set_limit(target, limit);
@@ -37,7 +37,7 @@ fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
     world
 }
 
-fn order(length_ms: u64) -> JobPlan {
+pub(super) fn order(length_ms: u64) -> JobPlan {
     JobPlan {
         play: AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] },
         ..JobPlan::default()
@@ -49,14 +49,14 @@ fn keyed(length_ms: u64) -> JobPlan {
     JobPlan { terms: Terms { limit: Some("k".into()), ..Terms::default() }, ..order(length_ms) }
 }
 
-fn flood(world: &mut World, jobs: usize, order: &JobPlan) {
+pub(super) fn flood(world: &mut World, jobs: usize, order: &JobPlan) {
     for n in 0..jobs {
         world.submit(n % NODES, order.clone());
     }
 }
 
 /// Returns the sorted start times of the jobs with the same options, tenant and type as `order`.
-fn begins(world: &World, order: &JobPlan) -> Vec<Instant> {
+pub(super) fn begins(world: &World, order: &JobPlan) -> Vec<Instant> {
     let is_like = |it: &JobPlan| {
         (&it.terms, &it.tenant, it.kind) == (&order.terms, &order.tenant, order.kind)
     };
@@ -73,7 +73,7 @@ fn throughput(world: &mut World, order: &JobPlan, time: Duration) -> f64 {
     (begins(world, order).len() - before) as f64 / time.as_secs_f64()
 }
 
-fn claims(world: &mut World) -> usize {
+pub(super) fn claims(world: &mut World) -> usize {
     world.take_requests().iter().filter(|(.., call)| matches!(call, SimStoreCall::Claim(_))).count()
 }
 

@@ -19,6 +19,7 @@ mod jobs;
 mod jobs_common;
 mod leases;
 mod lifeguard;
+mod limit_costs;
 mod liveness;
 mod load;
 mod membership;

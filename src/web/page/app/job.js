@@ -80,7 +80,7 @@ function stopLine({ halted, handler, retry_refusal, failed_try: tried, due_ms, t
 
 /** The options that have a row or a section of their own. Any other option is shown under its name. */
 const LABELLED = new Set([
-  "id", "queue", "tenant", "key", "max_attempts", "priority", "unique", "serial", "limit", "debounce", "timeout", "timeout_ms",
+  "id", "queue", "tenant", "key", "max_attempts", "priority", "unique", "serial", "limit", "limit_costs", "debounce", "timeout", "timeout_ms",
   "backoff", "backoff_ms", "backoff_max", "backoff_max_ms", "at_most_once", "pinned", "traceparent", "origin", "after",
 ]);
 
@@ -105,6 +105,7 @@ function details(job) {
     "Unique key": options.unique,
     "Serial key": options.serial,
     "Limit key": options.limit,
+    "Limit costs": options.limit_costs && Object.entries(options.limit_costs).map(([key, cost]) => `${key}: ${whole(cost)}`).join(", "),
     "Debounce key": options.debounce,
     Timeout: options.timeout_ms != null && exactSpan(options.timeout_ms),
     Backoff: options.backoff_ms != null && `${exactSpan(options.backoff_ms)} to ${exactSpan(options.backoff_max_ms)}`,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use indexmap::IndexMap;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{Due, JobSpec};
@@ -74,6 +75,8 @@ pub(in super::super) struct JobRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     limit_key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    limit_costs: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     inherits: Option<u8>,
@@ -105,7 +108,7 @@ impl<'a> JobRow<'a> {
     pub(super) fn new(job: &'a NewJob, by: &NodeId, needs_lease: bool) -> Self {
         let (spec, terms) = (&*job.spec, &job.spec.terms);
         Self {
-            claim: job.claim && terms.prerequisites().is_empty(),
+            claim: job.claim && terms.prerequisites().is_empty() && terms.limit_costs.is_none(),
             start: job.start && spec.may_start_at_once() && !spec.is_timer(),
             needs_lease,
             ..Self::of(spec, Some(&job.affinity).filter(|it| *it != by))
@@ -138,6 +141,7 @@ impl<'a> JobRow<'a> {
             unique_key: terms.unique.as_deref(),
             serial_key: terms.serial.as_deref(),
             limit_key: terms.limit.as_deref(),
+            limit_costs: terms.limit_costs.as_ref().map(LimitCosts::to_json),
             waits_for: None,
             named_by: terms.named_by.as_ref().map(|it| uuid(&it.0)),
             named_run: terms.named_by.as_ref().map(|it| it.1),

@@ -10,6 +10,7 @@ use meshwork_protocol::sort::OrderBy;
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::jobs::claims::ClaimReport;
 use meshwork_protocol::store::limits::gates::Gate;
+use meshwork_protocol::store::limits::gates::Names;
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
@@ -360,7 +361,6 @@ fn gate(label: &str) -> Option<Gate> {
 }
 
 fn has_gate_in(labels: &HashSet<String>, job: &JobSpec) -> bool {
-    let label = |scope: LimitScope| Some(format!("{} {}", scope as u8, scope.of(job)?));
-    !labels.is_empty()
-        && LimitScope::ALL.into_iter().filter_map(label).any(|it| labels.contains(&it))
+    let label = |(scope, name)| format!("{} {name}", scope as u8);
+    !labels.is_empty() && Names::of(job).iter().map(label).any(|it| labels.contains(&it))
 }

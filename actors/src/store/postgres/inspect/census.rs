@@ -53,7 +53,8 @@ macro_rules! tallies {
 macro_rules! rows {
     ($($where:literal),*) => {
         concat!(
-            "SELECT s.id, s.seq, s.handler, s.state, s.started, s.due_by, s.due_ms, s.queue, s.tenant, s.limit_key
+            "SELECT s.id, s.seq, s.handler, s.state, s.started, s.due_by, s.due_ms, s.queue, s.tenant,
+                CASE WHEN s.limit_costs IS NULL OR s.due_by = {PARKED} THEN s.limit_key END AS limit_key
             FROM ONLY meshwork.job_states s WHERE ",
             $($where),*
         )
@@ -117,7 +118,8 @@ const FRONTS: &str = tallies!(
 
 const SAMPLE: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
-    SELECT s.handler, s.state, s.started IS NOT NULL AS runs, s.due_by, s.queue, s.tenant, s.limit_key,
+    SELECT s.handler, s.state, s.started IS NOT NULL AS runs, s.due_by, s.queue, s.tenant,
+        CASE WHEN s.limit_costs IS NULL OR s.due_by = {PARKED} THEN s.limit_key END AS limit_key,
         1::bigint AS jobs, s.due_ms, u.seq AS first, u.seq AS last, j.handler AS name, c.*
     FROM c CROSS JOIN unnest($1::bigint[]) u(seq)
     CROSS JOIN LATERAL (SELECT id, handler FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j

@@ -4,7 +4,7 @@ use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::job::Postponement;
 use meshwork_protocol::store::ReadWaits;
 use meshwork_protocol::store::inspect::waits::{WaitReason, WaitReasons};
-use meshwork_protocol::store::limits::pauses::PAUSED_SCOPES;
+use meshwork_protocol::store::limits::rules::LimitScope;
 use tokio_postgres::Row;
 
 use crate::store::postgres::limits::rules::scope;
@@ -53,7 +53,10 @@ const WAITS: &str = "
         WHERE h.name = j.handler AND h.queue = 'default'
     ) THEN coalesce(j.queue, 'default') END AS unserved_queue,
     CASE WHEN s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM gating) THEN s.error END AS failure, s.postponement,
-    CASE WHEN meshwork.pause_end(0, s.limit_key) > (SELECT steady_ms FROM gating) THEN s.limit_key END AS paused_key,
+    ARRAY(
+        SELECT k.key FROM meshwork.keys_of(s.limit_key, s.limit_costs) k
+        WHERE meshwork.pause_end(0, k.key) > (SELECT steady_ms FROM gating) ORDER BY 1
+    ) AS paused_keys,
     CASE WHEN meshwork.pause_end(1, s.tenant) > (SELECT steady_ms FROM gating) THEN s.tenant END AS paused_tenant
     FROM unnest($1) WITH ORDINALITY u(id, nth)
     CROSS JOIN LATERAL (SELECT * FROM ONLY meshwork.job_states WHERE id = u.id AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0) s
@@ -61,10 +64,10 @@ const WAITS: &str = "
     LEFT JOIN LATERAL (
         SELECT 0 AS scope, s.limit_key AS name WHERE s.due_by = {PARKED} AND s.state <> {QUEUED}
         UNION ALL SELECT g.scope, g.name
-        FROM gating x, meshwork.names_of(x.scopes, s.limit_key, s.tenant, j.queue, s.handler) v,
+        FROM gating x, meshwork.names_of(x.scopes, s.limit_key, s.limit_costs, s.tenant, j.queue, s.handler) v,
             meshwork.gate_of(v.scope, v.name) g, meshwork.measure(g, x.held, 'empty', x.steady_ms) m
-        WHERE s.state = {QUEUED} AND m.room = 0
-        ORDER BY 1 LIMIT 1
+        WHERE s.state = {QUEUED} AND (m.room = 0 OR m.tokens < least(v.cost, g.burst))
+        ORDER BY 1, 2 LIMIT 1
     ) l ON true
     ORDER BY u.nth";
 
@@ -77,16 +80,16 @@ impl Read for ReadWaits {
         let entry = |row: &Row| {
             let text = |at| row.try_get::<_, Option<&str>>(at);
             let unserved: Option<&str> = row.try_get("unserved_queue")?;
-            let paused: [Option<String>; 2] =
-                [row.try_get("paused_key")?, row.try_get("paused_tenant")?];
-            let pauses = PAUSED_SCOPES.into_iter().zip(paused);
+            let keys: Vec<String> = row.try_get("paused_keys")?;
+            let tenant: Option<String> = row.try_get("paused_tenant")?;
+            let pauses = keys.into_iter().map(|key| (LimitScope::Key, key));
             let waits = WaitReasons {
                 unserved_queue: unserved.map(QueueName::new).transpose()?,
                 prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
                 serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),
                 debounce: row.try_get::<_, Option<_>>("debounce")?.map(job_id),
                 paused_queue: text(3)?.map(QueueName::new).transpose()?,
-                pauses: pauses.filter_map(|(scope, name)| Some((scope, name?))).collect(),
+                pauses: pauses.chain(tenant.map(|name| (LimitScope::Tenant, name))).collect(),
                 handler: text(4)?.map(HandlerName::new).transpose()?,
                 snooze: row.try_get(5)?,
                 failure: row.try_get("failure")?,

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures_util::future::try_join_all;
 use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, Prerequisite, Terms};
@@ -31,7 +32,8 @@ const INSERT: &str = "
         traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
         limit_key => $26,
         debounce_key => $27, debounce_for => $28::bigint * interval '1 millisecond',
-        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb, checks_id => $31
+        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb, checks_id => $31,
+        limit_costs => $32::jsonb
     )";
 
 /// The cap on times and delays, a few thousand years, which keeps them within the range of
@@ -106,7 +108,8 @@ pub(super) async fn call_enqueue(
         debounce.map(|it| saturated(it.quiet_ms)),
         debounce.and_then(|it| it.max_ms).map(saturated),
         terms.metadata.as_ref().map(Metadata::to_json),
-        is_id_chosen
+        is_id_chosen,
+        terms.limit_costs.as_ref().map(LimitCosts::to_json)
     );
     let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
     inserted?.try_get(0).map(job_id)

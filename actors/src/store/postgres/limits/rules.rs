@@ -30,26 +30,26 @@ const APPLY: &str = "SELECT meshwork.apply_rule($1::smallint, $2)";
 /// the indexes, so that the scans can stop early.
 const LIST: &str = r#"
     WITH jobs AS (
-        SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED}
+        SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler, true AS is_held FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED}
         UNION ALL (SELECT w.*, false FROM meshwork.handlers h, LATERAL ((
-            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
+            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
             ORDER BY CASE WHEN $2 IS NOT NULL THEN s.priority END DESC LIMIT $2
         ) UNION ALL (
-            SELECT s.limit_key, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
+            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler FROM ONLY meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {PARKED}
             ORDER BY CASE WHEN $2 IS NOT NULL THEN s.due_ms END LIMIT $2
         ) OFFSET 0) w LIMIT $2)
     ),
     kinds AS MATERIALIZED (
-        SELECT *, count(*) FROM jobs WHERE EXISTS (SELECT FROM meshwork.limits) GROUP BY 1, 2, 3, 4, 5
+        SELECT *, count(*) FROM jobs WHERE EXISTS (SELECT FROM meshwork.limits) GROUP BY 1, 2, 3, 4, 5, 6
     ),
     names AS MATERIALIZED (
         SELECT g.scope, g.name COLLATE "C", coalesce(sum(j.count) FILTER (WHERE j.is_held), 0) AS in_use,
             coalesce(sum(j.count) FILTER (WHERE NOT j.is_held), 0) AS waiting
         FROM kinds j,
-        LATERAL (VALUES
-            (0, j.limit_key), (1, j.tenant), (2, coalesce(j.queue, 'default')),
+        LATERAL (SELECT 0, k.key FROM meshwork.keys_of(j.limit_key, j.limit_costs) k UNION ALL VALUES
+            (1, j.tenant), (2, coalesce(j.queue, 'default')),
             (3, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = j.handler))
         ) g(scope, name)
         WHERE g.name IS NOT NULL GROUP BY 1, 2

@@ -144,6 +144,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "ARGUMENT_BYTES_MAX" => &meshwork_protocol::bounds::ARGUMENT_BYTES_MAX,
         "INSERTS_MAX" => &bounds::INSERTS_MAX,
         "KEY_BYTES_MAX" => &meshwork_protocol::bounds::KEY_BYTES_MAX,
+        "LIMIT_COUNT_MAX" => &limits::rules::LIMIT_COUNT_MAX,
+        "LIMIT_KEYS_MAX" => &meshwork_protocol::job::costs::LIMIT_KEYS_MAX,
         "METADATA_BYTES_MAX" => &METADATA_BYTES_MAX,
         "NAME_BYTES_MAX" => &meshwork_protocol::bounds::NAME_BYTES_MAX,
         "PREREQUISITES_MAX" => &PREREQUISITES_MAX,

@@ -185,7 +185,10 @@ CREATE TABLE meshwork.job_states (
     -- The serial key of a compensation that is not next yet. It moves to `serial_key` when the compensation is next, or
     -- has finished.
     deferred_key text COLLATE "C",
+    -- The job's only limit key. For a job with `limit_costs`, the key at which it was last parked, or else ''.
     limit_key text COLLATE "C",
+    -- Maps limit keys to costs.
+    limit_costs jsonb,
     -- The number of unfinished prerequisites. A compensation also counts its wait in `undo_waits`.
     waits_for integer,
     -- Whether the job must be settled when it finishes, for example because it has dependants, a family or a debounce
@@ -616,7 +619,11 @@ CREATE TABLE meshwork.limit_wakes (
     -- When nodes should claim because the key's rate has tokens again.
     wake_ms bigint,
     -- The key's concurrency limit, if it was reached.
-    full_at integer
+    full_at integer,
+    -- The tokens that the key saves until a monotonic time, and the [-priority, due_ms, seq] of the job that they are for.
+    saved_tokens bigint,
+    saved_until_ms bigint,
+    saved_for bigint[]
 ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);
 -- The lanes in which a key has parked jobs.
 CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (lane + 0));
@@ -631,8 +638,9 @@ CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority D
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
--- The claimed and running jobs of each limit key, which hold its permits.
-CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
+-- The claimed and running jobs of each limit key, which hold its permits. Those with costs are all under ''.
+CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END))
+    WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
 
 -- =====================================================================================================================
 -- Nodes

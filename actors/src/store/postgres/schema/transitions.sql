@@ -4,7 +4,7 @@
 -- SQL, so sharing a definition costs nothing at run time. `s` is the job's row of `job_states`, and `me` is the calling
 -- node. An argument gets no parentheses, and must not contain a comma or a brace.
 --
--- The first four definitions are conditions. Most others are assignments for `UPDATE ONLY meshwork.job_states s SET`.
+-- The first definitions are conditions and values. Most others are assignments for `UPDATE ONLY meshwork.job_states s SET`.
 
 -- The fence of an attempt's writes: the job is still running under the attempt's token.
 RUNS_WITH(token):
@@ -21,6 +21,19 @@ IS_DUE_TO_RESUME:
 -- SQL has enqueued the job for another node after `fresh_ms`.
 IS_FRESH:
     s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node)
+
+-- The job holds a permit of its only limit key `key`, or has costs if `key` is ''. This matches the index `held_by_key`.
+HOLDS_PERMIT(key):
+    s.limit_key IS NOT NULL AND s.state + 0 = {CLAIMED} AND CASE WHEN s.limit_costs IS NULL THEN s.limit_key ELSE '' END = {key}
+
+-- The result of `count_costs`, which a statement computes at most once. Without jobs with costs, it is one index probe.
+HELD_COSTS(pending):
+    (SELECT meshwork.count_costs({pending}) WHERE EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE {HOLDS_PERMIT('')}))
+
+-- The key of the wake `w` is still at its concurrency limit.
+IS_STILL_FULL:
+    (SELECT count(*) FROM (SELECT FROM ONLY meshwork.job_states s WHERE {HOLDS_PERMIT(w.key)} LIMIT w.full_at) s)
+    + coalesce(({HELD_COSTS('empty')} -> w.key ->> 0)::bigint, 0) >= w.full_at
 
 -- The caller becomes the owner of a due job, under a new fencing token.
 CLAIM(stamp):
@@ -56,7 +69,7 @@ KEPT_COLUMNS(of):
     {of}id, {of}seq, {of}handler, {of}tenant, {of}priority, {of}queue, {of}has_key, {of}is_message, {of}inherits, {of}affinity,
     {of}due_ms, {of}due_by, {of}expires_ms, {of}expires_by, {of}token, {of}stamp, {of}started, {of}crashes, {of}lapses,
     {of}failing_ms, {of}strikes, {of}cancelled, {of}progress, {of}unique_key, {of}unique_of, {of}serial_key, {of}deferred_key,
-    {of}limit_key, {of}waits_for, {of}awaited, {of}replaced_by, {of}named_by, {of}named_run, {of}has_steps, {of}has_output,
+    {of}limit_key, {of}limit_costs, {of}waits_for, {of}awaited, {of}replaced_by, {of}named_by, {of}named_run, {of}has_steps, {of}has_output,
     {of}run, {of}fresh_run, {of}version, {of}has_quiet_waits, {of}is_crowded, {of}undone, {of}undoes, {of}unwound_token
 
 -- An attempt ends in any `state` but success, so that one statement can record a batch of mixed outcomes. `text` is the

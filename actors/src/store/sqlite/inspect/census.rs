@@ -79,12 +79,14 @@ const LATER: &str = tallies!(
     later!("NULL", "due_by = 0 AND due_ms > ?4 UNION ALL "),
     later!("NULL", "due_by >= 2")
 );
-const HELD: &str = tallies!(sql!("SELECT seq, handler, state, due_by, due_ms, tenant, limit_key
-    FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")"));
+const HELD: &str = tallies!(
+    sql!("SELECT seq, handler, state, due_by, due_ms, tenant, iif(limit_costs IS NULL, limit_key, NULL) AS limit_key
+    FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")")
+);
 const DEAD: &str = tallies!(dead!(0), " UNION ALL ", dead!(1), " ORDER BY finished_ms DESC");
 
 const ONE: &str = sql!("
-    SELECT s.handler, s.state, s.due_by, s.tenant, s.limit_key, 1, s.due_ms, s.seq, s.seq, h.name, h.queue
+    SELECT s.handler, s.state, s.due_by, s.tenant, iif(s.limit_costs IS NULL OR s.due_by = -7, s.limit_key, NULL), 1, s.due_ms, s.seq, s.seq, h.name, h.queue
     FROM job_states s CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.seq = ?1 AND s.state <> " SUCCEEDED " AND s.state <> " CANCELLED);
 

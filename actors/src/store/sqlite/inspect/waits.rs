@@ -13,7 +13,7 @@ use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::duplicates::stored_id;
 use crate::store::sqlite::jobs::lookup::postponement;
 use crate::store::sqlite::jobs::served::serves;
-use crate::store::sqlite::limits::gates::{NAMES, names};
+use crate::store::sqlite::limits::gates::{NAMES, with_names};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 pub(crate) const WAITS: &str = concat!(
@@ -81,7 +81,7 @@ impl Operation for ReadWaits {
         let mut closed_gate = closed_gate(&rules, tx, tx.now.monotonic_ms);
         let mut limit = |row: &Row<'_>| match (row.get(4)?, row.get(5)?) {
             (_, true) => Ok(Some((LimitScope::Key, row.get(0)?))),
-            (true, _) => closed_gate(names(row)),
+            (true, _) => with_names(row, &mut closed_gate),
             _ => Ok(None),
         };
         let mut found = Vec::new();
@@ -92,7 +92,9 @@ impl Operation for ReadWaits {
             else {
                 continue;
             };
-            let gates = |row: &Row<'_>| Ok((limit(row)?, rules.paused_gates(names(row))));
+            let gates = |row: &Row<'_>| {
+                Ok((limit(row)?, with_names(row, |names| rules.paused_gates(names))))
+            };
             let (limit, pauses) = read_names.query_row([id.as_bytes()], gates)?;
             found.extend(WaitReasons { limit, pauses, ..waits }.entry(*job));
         }

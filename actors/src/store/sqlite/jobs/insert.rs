@@ -1,6 +1,7 @@
 //! Executes the requests that insert jobs.
 
 use meshwork_protocol::id::{FencingToken, JobId, QueueName};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{JobSpec, JobState, Overrides};
@@ -36,8 +37,8 @@ const INSERT_STATE: &str = "
     INSERT INTO job_states (
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
         expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms, is_message,
-        named_by, named_run, has_key
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23)";
+        named_by, named_run, has_key, limit_costs
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24)";
 pub(crate) const HOLDER: &str = sql!("
     SELECT j.id, s.seq, s.expires_ms IS NOT NULL
     FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
@@ -139,6 +140,7 @@ fn insert(
     let is_free = |_: &_| {
         is_due
             && !is_parked
+            && spec.terms.limit_costs.is_none()
             && (admission == InsertAdmission::Granted
                 || tx.limits().is_none_or(|rules| !rules.restricts(spec)))
             && !tx.is_paused(spec.terms.queue.as_ref())
@@ -175,6 +177,7 @@ fn insert(
         spec.terms.named_by.as_ref().map(|it| it.0.as_bytes()),
         spec.terms.named_by.as_ref().map(|it| it.1),
         spec.key.is_some(),
+        spec.terms.limit_costs.as_ref().map(LimitCosts::to_json),
     ])?;
     timers::inserted(tx, seq, spec, due)?;
     debounce::inserted(tx, seq, spec)?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{FencingToken, HandlerName, JobId, NodeId, QueueName, Tenant};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::metadata::Metadata;
 use meshwork_protocol::job::trace::TraceContext;
 use meshwork_protocol::job::{
@@ -26,7 +27,7 @@ macro_rules! claimed_job {
                 j.at_most_once, s.unique_key, j.expires_at_ms, j.expires_after_ms,
                 coalesce(s.serial_key, s.deferred_key),
                 s.suspect, j.queue, j.trace, s.limit_key, s.has_steps,
-                s.debounce_key, s.debounce_max_ms, j.metadata, s.failing_ms ",
+                s.debounce_key, s.debounce_max_ms, j.metadata, s.failing_ms, s.limit_costs ",
             $from
         )
     };
@@ -97,12 +98,14 @@ pub(crate) fn due_columns(due: Due) -> (i64, Option<i64>) {
 }
 
 fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
+    let limit_costs = limit_costs(row, 32)?;
     Ok(Terms {
         at_most_once: row.get(18)?,
         unique: row.get(19)?,
         expires: due(row, 20)?,
         serial: row.get(22)?,
-        limit: row.get(26)?,
+        limit: if limit_costs.is_none() { row.get(26)? } else { None },
+        limit_costs,
         trace: row.get_ref(25)?.as_str_or_null()?.and_then(TraceContext::parse),
         debounce: debounce(row, 28)?,
         metadata: row.get_ref(30)?.as_str_or_null()?.and_then(Metadata::from_json),
@@ -114,6 +117,14 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
             .as_str_or_null()?
             .map(|_| name(row, 24, QueueName::new))
             .transpose()?,
+    })
+}
+
+/// Reads a job's limit keys with costs from column `at`.
+pub(crate) fn limit_costs(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<LimitCosts>> {
+    let costs = row.get_ref(at)?.as_str_or_null()?.map(serde_json::from_str).transpose();
+    costs.map_err(|e| {
+        rusqlite::Error::FromSqlConversionFailure(at, rusqlite::types::Type::Text, e.into())
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
@@ -12,7 +13,7 @@ use meshwork_protocol::store::jobs::claims::{ClaimReport, DueJob};
 use meshwork_protocol::store::limits::bounds::{BUCKETS_FORGOTTEN_MAX, PAUSES_FORGOTTEN_MAX};
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT,
-    ResumingFlow, ResumingFlows, Rules, Starts, WaitingJobs, Wake, first_queued,
+    ParkedJob, ResumingFlow, ResumingFlows, Rules, Saving, Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::limits::turns::KeyRound;
@@ -25,22 +26,31 @@ use crate::store::sqlite::database::{LaneSeqs, Tx};
 use crate::store::sqlite::jobs::due::{
     self, DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside,
 };
-use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
+use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job, limit_costs};
 
 /// The `due_by` of a parked job. The statements use its literal value.
 pub(crate) const PARKED: i8 = -7;
 
 pub(crate) const HELD_NAMES: &str = sql!("
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq, (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq, (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL,
+        s.limit_costs
     FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
     WHERE s.state IN (" CLAIMED ", " RUNNING ")");
 pub(crate) const NAMES: &str = sql!("
     SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms,
-        (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL
+        (s.postponement <= " REPLAY ") IS 1 AND s.error IS NULL, s.limit_costs
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
     WHERE j.id = ?1");
 const BUCKET: &str =
     "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
+/// Returns the bucket with a null lane, and the savings.
+const BUCKET_AND_SAVINGS: &str = "
+    SELECT full_at_us, interval_us, NULL, NULL, NULL, NULL FROM limit_buckets WHERE scope = ?1 AND name = ?2
+    UNION ALL SELECT saved_priority, saved_due_ms, saved_seq, handler, saved_tokens, saved_until_ms FROM limit_wakes
+    WHERE ?1 = 0 AND limit_key = ?2 AND saved_tokens IS NOT NULL";
+const SAVE: &str = "
+    UPDATE limit_wakes SET (saved_tokens, saved_until_ms, saved_priority, saved_due_ms, saved_seq) = (?3, ?4, ?5, ?6, ?7)
+    WHERE limit_key = ?1 AND handler = ?2";
 const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
 /// Looks for a full bucket or a pause that has ended. `?1` is in microseconds.
 const ANY_OBSOLETE: &str = "
@@ -61,18 +71,18 @@ pub(crate) const WAKES: &str = "
     SELECT limit_key, at_ms FROM limit_wakes INDEXED BY waking
     WHERE handler = ?1 AND at_ms BETWEEN ?2 AND ?3 ORDER BY at_ms, limit_key LIMIT ?4";
 const SET_WAKE: &str = "
-    INSERT INTO limit_wakes VALUES (?1, ?2, ?3)
+    INSERT INTO limit_wakes (limit_key, handler, at_ms) VALUES (?1, ?2, ?3)
     ON CONFLICT DO UPDATE SET at_ms = ?3 WHERE at_ms <> ?3";
 const REMOVE_WAKE: &str = "DELETE FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
 const LANES_OF_KEY: &str = "SELECT handler FROM limit_wakes WHERE limit_key = ?1";
 const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1 AND at_ms <> ?2";
 /// Parks a job. A job with an error is parked as failed, because the `error` of a scheduled job is
 /// read as a snooze reason.
-const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7 WHERE seq = ?1");
+const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7, limit_key = ?2 WHERE seq = ?1");
 macro_rules! parked {
     ($rest:literal) => {
         concat!(
-            sql!("SELECT priority, due_ms, seq, tenant FROM job_states INDEXED BY parked
+            sql!("SELECT priority, due_ms, seq, tenant, limit_costs FROM job_states INDEXED BY parked
             WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND limit_key = ?2 "),
             $rest
         )
@@ -89,7 +99,7 @@ const TAKE: &str = sql!("UPDATE job_states SET state = " CLAIMED ", due_by = 1, 
 macro_rules! resuming {
     ($rest:literal) => {
         concat!(
-            sql!("SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler FROM job_states INDEXED BY meshwork_resuming
+            sql!("SELECT priority, due_ms, seq, tenant, limit_key, suspect, handler, limit_costs FROM job_states INDEXED BY meshwork_resuming
             WHERE postponement <= " REPLAY " AND error IS NULL AND (state = " QUEUED " OR state = " SCHEDULED " AND due_by = -7) AND "),
             $rest
         )
@@ -103,9 +113,17 @@ pub(crate) const RESUMING: &str = resuming!(
 );
 const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
 
-/// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
-pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
-    Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
+/// Calls `then` with the names in a row of [`HELD_NAMES`] or [`NAMES`], which are its first four columns
+/// and its last. Unreadable costs count as none, because the claim that reads the job marks it as dead.
+pub(crate) fn with_names<T>(row: &Row<'_>, then: impl FnOnce(Names<'_>) -> T) -> T {
+    let costs = limit_costs(row, row.as_ref().column_count() - 1).unwrap_or_default();
+    let mut names = [0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok());
+    names[0].take_if(|_| costs.is_some());
+    then(Names(names, costs.as_ref()))
+}
+
+fn bucket(row: &Row<'_>) -> rusqlite::Result<Bucket> {
+    Ok(Bucket { full_at_us: unsigned(row, 0)?, interval_us: unsigned(row, 1)? })
 }
 
 fn sort_key(row: &Row<'_>) -> rusqlite::Result<JobSortKey> {
@@ -155,7 +173,7 @@ pub(crate) fn debit(
         read.query_row([job.as_bytes()], |row| {
             let resumes: bool = row.get(7)?;
             if !resumes {
-                starts.add(&rules, names(row));
+                with_names(row, |names| starts.add(&rules, names));
                 due_ms = due_ms.min(unsigned(row, 6)?);
             }
             Ok(())
@@ -218,16 +236,34 @@ impl GateRows for Tx<'_> {
         let mut rows = held.query([])?;
         while let Some(row) = rows.next()? {
             let (is_started, resumes): (bool, bool) = (row.get(4)?, row.get(6)?);
-            each(names(row), !is_started && !resumes);
+            with_names(row, |names| each(names, !is_started && !resumes));
         }
         Ok(())
     }
 
     fn bucket(&self, (scope, name): &Gate) -> rusqlite::Result<Option<Bucket>> {
-        let bucket = |row: &Row<'_>| {
-            Ok(Bucket { full_at_us: unsigned(row, 0)?, interval_us: unsigned(row, 1)? })
-        };
         self.connection.prepare_cached(BUCKET)?.query_row((*scope as u8, name), bucket).optional()
+    }
+
+    fn bucket_and_savings(
+        &self,
+        (scope, name): &Gate,
+    ) -> rusqlite::Result<(Option<Bucket>, Vec<Saving>)> {
+        let mut read = self.connection.prepare_cached(BUCKET_AND_SAVINGS)?;
+        let (mut rows, mut found, mut savings) =
+            (read.query((*scope as u8, name))?, None, Vec::new());
+        while let Some(row) = rows.next()? {
+            match row.get(3)? {
+                None => found = Some(bucket(row)?),
+                Some(lane) => savings.push(Saving {
+                    lane: due::lane(self, lane)?,
+                    job: sort_key(row)?,
+                    tokens: unsigned(row, 4)?,
+                    until_ms: unsigned(row, 5)?,
+                }),
+            }
+        }
+        Ok((found, savings))
     }
 }
 
@@ -262,6 +298,10 @@ impl GateRows for ClaimTx<'_> {
     fn bucket(&self, gate: &Gate) -> rusqlite::Result<Option<Bucket>> {
         self.tx.bucket(gate)
     }
+
+    fn bucket_and_savings(&self, gate: &Gate) -> rusqlite::Result<(Option<Bucket>, Vec<Saving>)> {
+        self.tx.bucket_and_savings(gate)
+    }
 }
 
 impl WaitingJobs for ClaimTx<'_> {
@@ -293,7 +333,8 @@ impl WaitingJobs for ClaimTx<'_> {
         key: &str,
         after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> rusqlite::Result<Vec<(JobSortKey, Tenant)>> {
+        tokens: u64,
+    ) -> rusqlite::Result<Vec<ParkedJob>> {
         let (lane, max) = (self.seq(lane)?, max as i64);
         let mut parked =
             self.tx.connection.prepare_cached(after.map_or(PARKED_JOBS, |_| PARKED_AFTER))?;
@@ -303,7 +344,16 @@ impl WaitingJobs for ClaimTx<'_> {
             }
             None => parked.query((lane, key, max))?,
         };
-        rows.mapped(|row| Ok((sort_key(row)?, parked_tenant(row)))).collect()
+        let jobs = rows.mapped(|row| {
+            let cost = limit_costs(row, 4).unwrap_or_default().and_then(|it| it.get(key));
+            Ok(ParkedJob {
+                job: sort_key(row)?,
+                tenant: parked_tenant(row),
+                cost: cost.unwrap_or(1).into(),
+            })
+        });
+        let mut is_within = ParkedJob::within(tokens);
+        jobs.take_while(|job| job.as_ref().map_or(true, &mut is_within)).collect()
     }
 
     fn queued(
@@ -349,7 +399,9 @@ impl ResumingFlows for ClaimTx<'_> {
                 break;
             }
             let (job, lane) = (DueJob { due_ms, seq, tenant }, lane.clone());
-            flows.push(ResumingFlow { job, lane, key: row.get(4)?, is_suspect: row.get(5)? });
+            let costs = limit_costs(row, 7).unwrap_or_default();
+            let key = if costs.is_none() { row.get(4)? } else { None };
+            flows.push(ResumingFlow { job, lane, key, costs, is_suspect: row.get(5)? });
         }
         Ok(flows)
     }
@@ -398,8 +450,24 @@ impl GatedJobs for ClaimTx<'_> {
         Ok(is_awaited)
     }
 
-    fn park(&mut self, seq: u64) -> rusqlite::Result<()> {
-        self.write(PARK, [number(seq)])
+    fn save(
+        &mut self,
+        key: &str,
+        lane: &HandlerQueue,
+        saving: Option<&Saving>,
+    ) -> rusqlite::Result<()> {
+        let values = saving.map(
+            |&Saving { job: (Reverse(priority), due_ms, seq), tokens, until_ms, .. }| {
+                [number(tokens), number(until_ms), priority.into(), number(due_ms), number(seq)]
+                    .map(Some)
+            },
+        );
+        let [tokens, until_ms, priority, due_ms, seq] = values.unwrap_or_default();
+        self.write(SAVE, (key, self.seq(lane)?, tokens, until_ms, priority, due_ms, seq))
+    }
+
+    fn park(&mut self, seq: u64, key: &Arc<str>) -> rusqlite::Result<()> {
+        self.write(PARK, (number(seq), key))
     }
 
     fn unpark(&mut self, seq: u64) -> rusqlite::Result<()> {

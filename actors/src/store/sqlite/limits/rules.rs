@@ -8,7 +8,7 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use meshwork_protocol::store::{ListLimits, SetLimit};
 use rusqlite::Row;
 
-use super::gates::{HELD_NAMES, names, set_bucket};
+use super::gates::{HELD_NAMES, set_bucket, with_names};
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::queues::CHANGED;
@@ -30,18 +30,20 @@ const BUCKETS: &str = "SELECT name, full_at_us, interval_us FROM limit_buckets W
 const REVOKE: &str = sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1 WHERE seq = ?1 AND state = " CLAIMED);
 /// Counts held (claimed or running) and waiting jobs, grouped by the scope `?1`: limit key, tenant,
 /// queue or handler. If `?2` is 0 or more, reads at most `?2` waiting jobs, and includes jobs
-/// without a limit key.
+/// without a limit key. The last column counts each waiting job once, even if it has several keys.
 const USES: &str = sql!("
-    SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
-        sum(s.is_held), sum(NOT s.is_held)
+    SELECT CASE ?1 WHEN 0 THEN coalesce(c.key, s.limit_key) WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
+        sum(s.is_held), sum(NOT s.is_held),
+        sum(NOT s.is_held AND (c.key IS NULL OR c.key = (SELECT min(key) FROM json_each(s.limit_costs))))
     FROM (
-        SELECT handler, limit_key, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")
+        SELECT handler, limit_key, limit_costs, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")
         UNION ALL SELECT * FROM (
-            SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = " QUEUED "
-            UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY parked
+            SELECT handler, limit_key, limit_costs, tenant, 0 FROM job_states INDEXED BY due WHERE state = " QUEUED "
+            UNION ALL SELECT handler, limit_key, limit_costs, tenant, 0 FROM job_states INDEXED BY parked
             WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") LIMIT ?2
         )
     ) s CROSS JOIN handlers h ON h.seq = s.handler
+    LEFT JOIN json_each(iif(?1 = 0 AND json_valid(s.limit_costs), s.limit_costs, NULL)) c
     WHERE named IS NOT NULL OR ?2 >= 0 GROUP BY named");
 
 fn scope(row: &Row<'_>) -> rusqlite::Result<LimitScope> {
@@ -137,7 +139,7 @@ fn revoke_claims(tx: &Tx<'_>, rules: &Rules, changed: &LimitTarget) -> rusqlite:
     let (mut read, mut revoked) = (tx.connection.prepare_cached(HELD_NAMES)?, Vec::<i64>::new());
     let mut rows = read.query([])?;
     while let Some(row) = rows.next()? {
-        if rules.changed_limit(changed, names(row)).is_some() {
+        if with_names(row, |names| rules.changed_limit(changed, names)).is_some() {
             revoked.push(row.get(5)?);
         }
     }
@@ -157,7 +159,7 @@ impl Operation for ListLimits {
             let mut counted = 0;
             while let Some(row) = rows.next()? {
                 let (in_use, waiting) = (unsigned(row, 1)?, unsigned(row, 2)?);
-                counted += waiting;
+                counted += unsigned(row, 3)?;
                 if let Some(name) = row.get_ref(0)?.as_str_or_null()? {
                     rules.tally(&mut statuses, (scope, name), in_use, waiting);
                 }

@@ -157,7 +157,10 @@ CREATE TABLE job_states (
     -- The serial key of a compensation that is not next yet. It moves to `serial_key` when the compensation is next, or
     -- has finished.
     deferred_key TEXT,
+    -- The job's only limit key. For a job with `limit_costs`, the key at which it was last parked.
     limit_key TEXT,
+    -- A JSON object that maps limit keys to costs.
+    limit_costs TEXT,
     -- 'TENANT HANDLER KEY', and the longest time for which newer jobs can postpone the run.
     debounce_key TEXT,
     debounce_max_ms INTEGER,
@@ -559,6 +562,12 @@ CREATE TABLE limit_wakes (
     handler INTEGER NOT NULL,
     -- On the monotonic clock.
     at_ms INTEGER NOT NULL,
+    -- The tokens that the key saves until a monotonic time, and the priority, due time and seq of the job that they are for.
+    saved_tokens INTEGER,
+    saved_until_ms INTEGER,
+    saved_priority INTEGER,
+    saved_due_ms INTEGER,
+    saved_seq INTEGER,
     PRIMARY KEY (limit_key, handler)
 ) STRICT, WITHOUT ROWID;
 -- The keys that a claim must check.

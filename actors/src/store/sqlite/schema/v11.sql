@@ -38,3 +38,9 @@ CREATE TABLE meshwork_limit_pauses (
     PRIMARY KEY (scope, name)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX meshwork_pause_ends ON meshwork_limit_pauses (end_ms);
+ALTER TABLE job_states ADD COLUMN limit_costs TEXT;
+ALTER TABLE limit_wakes ADD COLUMN saved_tokens INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN saved_until_ms INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN saved_priority INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN saved_due_ms INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN saved_seq INTEGER;

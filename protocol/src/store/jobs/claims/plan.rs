@@ -169,8 +169,9 @@ impl ClaimPlan {
         scarce: &[Gate],
         end: &mut ClaimEnd<'_>,
     ) {
-        for job in jobs {
-            let Some(key) = &job.spec.terms.limit else { continue };
+        for (job, key) in
+            jobs.iter().flat_map(|job| job.spec.terms.limit_keys().map(move |key| (job, key)))
+        {
             let of = (priority, key.clone());
             if job.permit == Permit::Scarce && scarce.contains(&(LimitScope::Key, key.clone())) {
                 end.advance(

@@ -54,6 +54,10 @@ impl Tokens {
         self.burst.saturating_sub((full_at_us - self.now_us).div_ceil(interval_us))
     }
 
+    pub(super) fn burst(self) -> u64 {
+        self.burst
+    }
+
     /// Returns the bucket after `starts` more starts.
     pub(super) fn debit(self, starts: u64) -> Bucket {
         let debt_us = starts.saturating_mul(self.bucket.interval_us);
@@ -75,8 +79,13 @@ impl Tokens {
         // Wait for at most half of the burst, so that the bucket does not overflow and waste
         // tokens.
         let batch = (TOKEN_BATCH_US / self.bucket.interval_us).min(self.burst / 2).max(1);
+        self.covers_at_ms(reserved + batch)
+    }
+
+    /// Returns the time, in milliseconds, by which the rate has supplied `tokens`.
+    pub(super) fn covers_at_ms(self, tokens: u64) -> u64 {
         let burst_us = self.burst.saturating_mul(self.bucket.interval_us);
-        self.debit(reserved + batch).full_at_us.saturating_sub(burst_us).div_ceil(1_000)
+        self.debit(tokens).full_at_us.saturating_sub(burst_us).div_ceil(1_000)
     }
 }
 

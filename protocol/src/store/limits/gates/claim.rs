@@ -7,18 +7,21 @@
 //! Limit keys cannot be excluded in this way, because no index of due jobs contains them. A job
 //! whose limit key is closed is *parked* instead, which hides it from selections. Each limit key
 //! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when
-//! to unpark some of them.
+//! to unpark some of them. A job with several limit keys is parked at one that has refused it, and
+//! takes nothing from the others.
 
 mod held_flows;
+mod unparking;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matching::{Names, Rules};
-use super::meter::{GateUsage, Meter};
+use super::meter::{Charge, GateUsage, Meter};
 use super::resuming::ResumingFlows;
-use super::rivals::{Rivals, WaitingJobs};
+use super::rivals::{JobSortKey, Rivals, WaitingJobs};
+use super::savings::Saving;
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::{QueueName, Tenant};
@@ -28,7 +31,7 @@ use crate::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, ClaimReport};
 use crate::store::jobs::queues::HandlerQueue;
-use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
+use crate::store::limits::bounds::WAKE_FALLBACK_MS;
 use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
@@ -37,13 +40,6 @@ use crate::time::micros;
 /// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
 /// some tens of milliseconds. The next claim continues.
 const PARK_MAX: usize = 4 * CLAIM_MAX;
-
-/// The maximum number of a limit key's parked jobs that one claim skips because their tenants are
-/// at a limit.
-const PASS_OVER_MAX: usize = 256;
-
-/// In each lane, a claim rechecks as many limit keys as it requests jobs, plus this many.
-const WAKES_EXTRA: usize = 16;
 
 /// A special time for a `Wake`. It means that the limit key is at its concurrency limit and waits
 /// for a free permit. Every claim checks such keys, so no other request has to report that it freed
@@ -79,8 +75,16 @@ pub trait GatedJobs: WaitingJobs + ResumingFlows {
     /// any wakes.
     fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Self::Error>;
 
-    /// Parks a queued job.
-    fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
+    /// Sets or removes the saving of a limit key's wake in a lane, if that wake exists.
+    fn save(
+        &mut self,
+        key: &str,
+        lane: &HandlerQueue,
+        saving: Option<&Saving>,
+    ) -> Result<(), Self::Error>;
+
+    /// Parks a queued job at one of its limit keys.
+    fn park(&mut self, seq: u64, key: &Arc<str>) -> Result<(), Self::Error>;
 
     /// Makes a parked job queued, with affinity to the claiming node. Otherwise the job's owner would
     /// have to claim it, and the permit would be idle meanwhile.
@@ -138,6 +142,7 @@ pub fn claim<S: GatedJobs>(
         except: ClaimFilter::clone(&request.except),
         closed: BTreeSet::new(),
         wakes: BTreeMap::new(),
+        passed_over: BTreeSet::new(),
         rivals: Rivals::default(),
         taken: Vec::new(),
         bytes: 0,
@@ -166,6 +171,8 @@ struct GatedClaim<'a, S> {
     closed: BTreeSet<HandlerQueue>,
     /// The recheck times (wakes) to store, by lane and limit key.
     wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
+    /// The gates of the limit keys whose room a job has left unused, because it waits for another key.
+    passed_over: BTreeSet<usize>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
     /// The size of the taken jobs' arguments.
@@ -175,119 +182,19 @@ struct GatedClaim<'a, S> {
 struct TakenJob {
     seq: u64,
     job: ClaimedJob,
-    /// The indexes of the job's gates in `Meter::readings`.
-    gates: Vec<usize>,
+    gates: Vec<Charge>,
     /// `false` for a held flow.
     needs_token: bool,
 }
 
-/// A limit key that still has parked jobs after a claim has unparked some of its jobs.
-struct ParkedBacklog {
-    wake: Wake,
-    /// The index of the limit key's gate in `Meter::readings`.
-    gate: usize,
-    unparked: usize,
-}
-
 impl<S: GatedJobs> GatedClaim<'_, S> {
-    /// Queues as many parked jobs as their limit keys have room for.
-    fn unpark(&mut self) -> Result<Vec<ParkedBacklog>, S::Error> {
-        let (mut budget, mut backlogs) = (UNPARK_MAX, Vec::new());
-        for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
-            let key = Some(&*wake.key).filter(|key| !key.is_empty());
-            let gate = self.meter.read(self.store, Names([key, None, None, None]))?;
-            let room = gate.first().map_or(u64::MAX, |at| self.meter.readings[*at].room());
-            let mut unparked = 0;
-            if room > 0 {
-                let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
-                let has_more;
-                (unparked, has_more) = self.unpark_turn(&wake, max)?;
-                budget -= unparked;
-                if !has_more {
-                    self.store.remove_wake(&wake)?;
-                    continue;
-                }
-                let backlog = |&gate| ParkedBacklog { wake: wake.clone(), gate, unparked };
-                backlogs.extend(gate.first().filter(|_| unparked > 0).map(backlog));
-            }
-            let at_ms = match gate.first().map(|at| &self.meter.readings[*at]) {
-                Some(reading) if room == unparked as u64 => {
-                    opens_at(reading, unparked as u64, self.now_ms)
-                }
-                _ => self.now_ms,
-            };
-            if at_ms != wake.at_ms {
-                self.store.set_wake(&Wake { at_ms, ..wake })?;
-            }
-        }
-        Ok(backlogs)
-    }
-
-    /// Unparks at most `max` jobs of the wake's limit key and lane, beginning with the tenant whose
-    /// [turn](crate::store::limits::turns) it is. Returns their number, and whether any remain parked.
-    fn unpark_turn(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), S::Error> {
-        let Wake { lane, key, .. } = wake;
-        let mut firsts = self.store.parked(lane, key, None, max + 1)?;
-        let (unparked, has_more) = (firsts.len().min(max), firsts.len() > max);
-        let Some(((Reverse(priority), ..), first)) = firsts.first().cloned().filter(|_| max > 0)
-        else {
-            return Ok((0, has_more));
-        };
-        let (mut jobs, mut turn) = (Vec::new(), None);
-        if let Some(round) = self.store.replace_round(wake, priority, None) {
-            let after = round.served.as_ref().map(|served| (priority, served));
-            jobs = self.store.parked(lane, key, after, max)?;
-            let next = jobs.first().filter(|(_, next)| *next <= round.last);
-            turn = next.map(|(_, next)| (next.clone(), round));
-        }
-        match &turn {
-            // After the last tenant come those before this one, and then the lower priorities.
-            Some((next, KeyRound { served: Some(_), .. })) => {
-                firsts.retain(|((level, ..), tenant)| level.0 < priority || tenant < next);
-            }
-            Some(_) => jobs.clear(),
-            None => {
-                jobs.clear();
-                let last = self.store.last_parked(wake, priority)?;
-                turn = last.map(|last| (first, KeyRound { served: None, turns: 0, last }));
-            }
-        }
-        let round =
-            turn.and_then(|(next, round)| round.after_turn(&next, self.except.weight(&next)));
-        self.store.replace_round(wake, priority, round);
-        for ((.., seq), _) in jobs.into_iter().chain(firsts).take(max) {
-            self.store.unpark(seq)?;
-        }
-        Ok((unparked, has_more))
-    }
-
-    /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
-    /// belong to tenants at a limit. Returns whether it unparked any.
-    fn unpark_more(&mut self, backlogs: &mut Vec<ParkedBacklog>) -> Result<bool, S::Error> {
-        let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
-        let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
-        for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
-            let is_unused = self.meter.readings[gate].room() > 0
-                && !self.rivals.contested.contains(&gate)
-                && !self.closed.contains(&wake.lane);
-            let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);
-            if !(has_skipped_tenants && is_unused) || self.taken.len() == self.max || max == 0 {
-                continue;
-            }
-            let (more, has_more) = self.unpark_turn(&wake, max)?;
-            (budget, has_unparked) = (budget - more, true);
-            match has_more {
-                true => backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + max }),
-                false => self.store.remove_wake(&wake)?,
-            }
-        }
-        Ok(has_unparked)
-    }
-
     /// Adds a job to the claim, which ends if its arguments have become too large.
     fn take(&mut self, mut it: TakenJob) -> Result<(), S::Error> {
         self.store.take(it.seq, &mut it.job)?;
-        it.gates.iter().for_each(|at| self.meter.readings[*at].add(it.needs_token));
+        for &Charge { gate, cost } in &it.gates {
+            self.meter.readings[gate].add(if it.needs_token { cost } else { 0 });
+            self.end_savings(gate, |saving| saving.job.2 == it.seq)?;
+        }
         self.bytes += it.job.spec.arguments.len();
         self.taken.push(it);
         if self.bytes >= CLAIM_BYTES_MAX {
@@ -303,9 +210,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     fn close_lanes(&mut self) -> Result<(), S::Error> {
         for lane in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
-            let names = Names([None, None, Some(queue), Some(lane.handler.as_str())]);
-            let gates = self.meter.read(self.store, names)?;
-            if let Some(gate) = self.last_closed(&gates) {
+            let names = Names([None, None, Some(queue), Some(lane.handler.as_str())], None);
+            let mut gates = self.meter.read(self.store, names)?.into_iter().map(|it| it.gate);
+            if let Some(gate) = gates.rfind(|at| self.meter.readings[*at].room() == 0) {
                 self.note_wake(lane.clone(), gate);
                 self.closed.insert(lane);
             }
@@ -331,7 +238,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 let Some(job) = self.store.read(seq)? else { continue };
                 let gates = self.meter.read(self.store, Names::of(&job.spec))?;
                 if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
-                    self.refuse(seq, &job.spec, gate)?;
+                    self.refuse(seq, &job.spec, &gates, gate)?;
                     (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
                 } else if self.taken.len() < most {
                     let (progress, spec) = (&mut self.except.progress, &job.spec);
@@ -354,10 +261,19 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(())
     }
 
-    /// Returns one of `gates` that has no room. The gate of a limit key is the last choice, because
-    /// that gate parks the job, and parking writes the job's row.
-    fn last_closed(&self, gates: &[usize]) -> Option<usize> {
-        gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
+    /// Returns one of `gates` that has no room for `job`. The gate of a limit key is the last choice,
+    /// because that gate parks the job, and parking writes the job's row. Among limit keys, it is the
+    /// one that is likely to open last.
+    fn last_closed(&self, gates: &[Charge], job: JobSortKey) -> Option<usize> {
+        let closed = gates.iter().filter_map(|&Charge { gate, cost }| {
+            let it = &self.meter.readings[gate];
+            let saved = it.saved_before(job);
+            let wait = || {
+                (it.pause_end_ms, it.free_permits() == 0, it.tokens_at(saved, cost, self.now_ms))
+            };
+            (!it.fits(saved, cost)).then(|| (it.gate.0, wait(), gate))
+        });
+        closed.max_by_key(|(scope, wait, _)| (*scope, *wait)).map(|(.., gate)| gate)
     }
 
     /// Returns one of the job's gates that has no room. If all have room, looks for a gate whose
@@ -366,14 +282,14 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         &mut self,
         seq: u64,
         job: &ClaimedJob,
-        gates: &[usize],
+        gates: &[Charge],
     ) -> Result<Option<usize>, S::Error> {
-        if let Some(gate) = self.last_closed(gates) {
-            return Ok(Some(gate));
-        }
         let due_ms = self.now_ms.saturating_sub(micros(job.due_for) / 1_000);
         let sort_key = (Reverse(job.spec.priority), due_ms, seq);
-        for &at in gates.iter().rev().filter(|_| self.taken.len() < self.max) {
+        if let Some(gate) = self.last_closed(gates, sort_key) {
+            return Ok(Some(gate));
+        }
+        for &Charge { gate: at, .. } in gates.iter().rev().filter(|_| self.taken.len() < self.max) {
             if self.rivals.fill(
                 self.store,
                 &self.except,
@@ -387,11 +303,23 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     }
 
     /// Keeps a job whose `gate` is closed out of the following selections.
-    fn refuse(&mut self, seq: u64, job: &JobSpec, gate: usize) -> Result<(), S::Error> {
+    fn refuse(
+        &mut self,
+        seq: u64,
+        job: &JobSpec,
+        gates: &[Charge],
+        gate: usize,
+    ) -> Result<(), S::Error> {
+        for other in gates.iter().map(|it| it.gate).filter(|other| *other != gate) {
+            self.end_savings(other, |saving| saving.job.2 == seq)?;
+            let is_key = |at: usize| self.meter.readings[at].gate.0 == LimitScope::Key;
+            self.passed_over.extend((is_key(gate) && is_key(other)).then_some(other));
+        }
         let lane = HandlerQueue::of(job);
         self.note_wake(lane.clone(), gate);
-        match self.meter.readings[gate].gate.0 {
-            LimitScope::Key => self.store.park(seq)?,
+        let (scope, name) = &self.meter.readings[gate].gate;
+        match scope {
+            LimitScope::Key => self.store.park(seq, name)?,
             LimitScope::Tenant => _ = self.except.tenants.insert(job.tenant.clone()),
             LimitScope::Queue | LimitScope::Handler => _ = self.closed.insert(lane),
         }
@@ -405,7 +333,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             0 => opens_at(reading, 0, self.now_ms),
             // The free permits are left for other nodes' jobs. Check again later, in case those
             // nodes do not take them.
-            _ => self.now_ms + micros(RIVAL_CHECK) / 1_000,
+            _ if self.rivals.contested.contains(&gate) => self.now_ms + micros(RIVAL_CHECK) / 1_000,
+            // The job lacks tokens. The next claim finds out whose turn it is, and saves for that job.
+            _ => self.now_ms,
         };
         let key = match &reading.gate {
             (LimitScope::Key, key) => key.clone(),
@@ -419,22 +349,28 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     /// Stores the times at which parked jobs are rechecked. Then sets each claimed job's permit,
     /// and starts the jobs that come first.
     fn finish(self, request: &ClaimDue) -> Result<(Claimed, ClaimReport), S::Error> {
-        let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
+        let Self { store, meter, now_ms, wakes, passed_over, rivals, mut taken, .. } = self;
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
         }
-        let mut used = BTreeSet::<usize>::new();
+        for reading in passed_over.into_iter().map(|at| &meter.readings[at]) {
+            if reading.room() > 0 {
+                store.move_wakes(&reading.gate.1, now_ms)?;
+            }
+        }
+        // Each gate, with the cost of its last job.
+        let mut used = BTreeMap::<usize, u64>::new();
         for TakenJob { gates, needs_token, .. } in &taken {
-            used.extend(
-                gates.iter().filter(|at| *needs_token || meter.readings[**at].free_permits() == 0),
-            );
+            let is_used =
+                |it: &&Charge| *needs_token || meter.readings[it.gate].free_permits() == 0;
+            used.extend(gates.iter().filter(is_used).map(|it| (it.gate, it.cost)));
         }
         let mut scarce = rivals.contested;
-        for at in used {
+        for (at, cost) in used {
             let reading = &meter.readings[at];
-            let is_closed = reading.room() == 0;
+            let is_closed = !reading.fits(0, cost);
             let is_awaited = match &reading.gate {
-                (LimitScope::Key, key) if is_closed => {
+                (LimitScope::Key, key) if reading.room() == 0 => {
                     store.move_wakes(key, opens_at(reading, 0, now_ms))?
                 }
                 (LimitScope::Key, key) => store.move_wakes(key, now_ms)?,
@@ -443,7 +379,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             scarce.extend((is_closed && is_awaited).then_some(at));
         }
         for TakenJob { job, gates, .. } in taken.iter_mut().filter(|it| !it.gates.is_empty()) {
-            let is_scarce = gates.iter().any(|at| scarce.contains(at));
+            let is_scarce = gates.iter().any(|it| scarce.contains(&it.gate));
             job.permit = if is_scarce { Permit::Scarce } else { Permit::Spare };
         }
         if !scarce.is_empty() {
@@ -465,7 +401,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     }
 }
 
-/// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
+/// Returns when to recheck a gate that is closed, or whose room goes to jobs that need `unparked` tokens.
 fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
     if let Some(end_ms) = reading.pause_end_ms {
         return end_ms;

@@ -4,11 +4,14 @@
 //! job is waiting for that limit. An insert may then take permits itself, which saves the claim's
 //! write. If an insert has more jobs with one limit key than the key admits, the insert parks its
 //! jobs with that key. Claims then take them by priority and age.
+//!
+//! An insert neither claims nor parks a job with costs, because a claim has to find the key at which
+//! that job waits.
 
 use std::collections::HashMap;
 
 use super::matching::{Names, Rules};
-use super::meter::{GateRows, Meter, size_of_limit};
+use super::meter::{Charge, GateRows, Meter, size_of_limit};
 use crate::store::jobs::insert::Insert;
 use crate::store::limits::rules::LimitScope;
 
@@ -57,12 +60,12 @@ pub fn admit_insert<R: GateRows>(
         return Ok(admissions);
     }
     let (mut meter, mut demands) = (Meter::new(rules, now_ms), HashMap::<usize, u64>::new());
-    let gates = insert.jobs.iter().map(|job| meter.read(rows, Names::of(&job.spec)));
+    let gates = insert.jobs.iter().map(|job| meter.read(rows, Names(Names::of(&job.spec).0, None)));
     let gates = gates.collect::<Result<Vec<_>, _>>()?;
-    gates.iter().flatten().for_each(|at| *demands.entry(*at).or_default() += 1);
-    let is_open = |at: &usize| {
-        let reading = &meter.readings[*at];
-        reading.room() >= demands[at] + reading.size().div_ceil(2)
+    gates.iter().flatten().for_each(|it| *demands.entry(it.gate).or_default() += 1);
+    let is_open = |Charge { gate, .. }: &Charge| {
+        let reading = &meter.readings[*gate];
+        reading.savings.is_empty() && reading.room() >= demands[gate] + reading.size().div_ceil(2)
     };
     for (admission, gates) in admissions.iter_mut().zip(&gates) {
         if !gates.is_empty() && gates.iter().all(is_open) {

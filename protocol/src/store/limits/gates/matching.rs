@@ -6,24 +6,39 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 
+use crate::job::costs::{CostError, LimitCosts};
 use crate::job::{JobSpec, Permit};
 use crate::sort::OrderBy;
 use crate::store::limits::pauses::{Pause, PauseGate};
 use crate::store::limits::rules::{Gate, Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
 
-/// The limit key, tenant, queue and handler of a job, in the order of [`LimitScope::ALL`].
+/// The limit key, tenant, queue and handler of a job, in the order of [`LimitScope::ALL`], and its
+/// limit keys with costs.
 #[derive(Clone, Copy, Debug)]
-pub struct Names<'a>(pub [Option<&'a str>; 4]);
+pub struct Names<'a>(pub [Option<&'a str>; 4], pub Option<&'a LimitCosts>);
 
 impl<'a> Names<'a> {
     /// Returns the names of `job`.
     pub fn of(job: &'a JobSpec) -> Self {
-        Self(LimitScope::ALL.map(|scope| scope.of(job)))
+        Self(LimitScope::ALL.map(|scope| scope.of(job)), job.terms.limit_costs.as_ref())
     }
 
     /// Returns a value with only the name for `scope` set.
     pub fn only(scope: LimitScope, name: &'a str) -> Self {
-        Self(LimitScope::ALL.map(|of| (of == scope).then_some(name)))
+        Self(LimitScope::ALL.map(|of| (of == scope).then_some(name)), None)
+    }
+
+    /// Iterates over the names, in the order of their scopes.
+    pub fn iter(self) -> impl Iterator<Item = (LimitScope, &'a str)> {
+        let keys = self.1.into_iter().flat_map(LimitCosts::iter);
+        let others = LimitScope::ALL.into_iter().zip(self.0);
+        let others = others.filter_map(|(scope, name)| Some((scope, name?)));
+        keys.map(|(key, _)| (LimitScope::Key, key)).chain(others)
+    }
+
+    /// Returns the number of tokens that the job's start takes at one of its gates.
+    pub fn cost(self, scope: LimitScope, name: &str) -> u64 {
+        self.1.filter(|_| scope == LimitScope::Key).and_then(|it| it.get(name)).unwrap_or(1).into()
     }
 }
 
@@ -187,8 +202,24 @@ impl Rules {
         &self,
         names: Names<'a>,
     ) -> impl Iterator<Item = (LimitScope, &'a str, Limit)> {
-        let names = LimitScope::ALL.into_iter().zip(names.0);
-        names.filter_map(|(scope, name)| Some((scope, name?, self.limit(scope, name?)?)))
+        names.iter().filter_map(|(scope, name)| Some((scope, name, self.limit(scope, name)?)))
+    }
+
+    /// Checks that each of a new job's costs can fit into the rate of its key.
+    ///
+    /// # Errors
+    /// Returns an error for the first cost that exceeds its key's burst.
+    pub fn check_costs(&self, costs: &LimitCosts) -> Result<(), CostError> {
+        for (key, cost) in costs.iter() {
+            if let Some(Limit { rate: Some((starts, _)), burst, .. }) =
+                self.limit(LimitScope::Key, key)
+                && let burst = burst.unwrap_or(starts)
+                && cost > burst
+            {
+                return Err(CostError::AboveBurst { key: key.into(), cost, burst });
+            }
+        }
+        Ok(())
     }
 
     /// Returns `true` if any limit applies to `job`.
@@ -200,8 +231,8 @@ impl Rules {
     /// in that scope. The store then converts the gate's token bucket to the new rate. It also
     /// revokes the job's claim, unless the job has started.
     pub fn changed_limit(&self, changed: &LimitTarget, names: Names<'_>) -> Option<Limit> {
-        let name = names.0[changed.scope as usize].filter(|name| changed.matches(name))?;
-        self.limit(changed.scope, name)
+        let mut names = names.iter().filter(|it| it.0 == changed.scope && changed.matches(it.1));
+        names.find_map(|(scope, name)| self.limit(scope, name))
     }
 
     /// Returns the permit that a claimed job keeps when it changes owner. The usage of its gates is

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use super::bucket::{Bucket, Tokens};
 use super::matching::{Names, Rules};
+use super::rivals::JobSortKey;
+use super::savings::Saving;
+use crate::store::limits::bounds::WAKE_FALLBACK_MS;
 use crate::store::limits::rules::Gate;
 use crate::store::limits::rules::{Limit, LimitScope};
 
@@ -21,6 +24,18 @@ pub trait GateRows {
 
     /// Reads the token bucket of a gate.
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Self::Error>;
+
+    /// Reads the token bucket of a gate together with its savings, even those whose time is over.
+    fn bucket_and_savings(&self, gate: &Gate)
+    -> Result<(Option<Bucket>, Vec<Saving>), Self::Error>;
+}
+
+/// What a job needs at one of its gates: a permit, and `cost` tokens.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Charge {
+    /// The index of the gate in `Meter::readings`.
+    pub(super) gate: usize,
+    pub(super) cost: u64,
 }
 
 /// The current usage of one gate.
@@ -30,12 +45,13 @@ pub(super) struct GateUsage {
     limit: Limit,
     /// The number of claimed and running jobs.
     held: u64,
-    /// The number of claimed but unstarted jobs. Each has a token reserved.
+    /// The tokens that are reserved for claimed but unstarted jobs.
     pub(super) unstarted: u64,
     /// `None` if the limit has no rate, or the bucket has not been read yet.
     pub(super) tokens: Option<Tokens>,
     /// The monotonic time until which the gate is paused.
     pub(super) pause_end_ms: Option<u64>,
+    pub(super) savings: Vec<Saving>,
 }
 
 impl GateUsage {
@@ -44,10 +60,14 @@ impl GateUsage {
         self.limit.concurrency.map_or(u64::MAX, |most| u64::from(most).saturating_sub(self.held))
     }
 
-    /// Returns how many more jobs may be claimed.
+    /// Returns how many more jobs of cost 1 may be claimed, regardless of savings.
     pub(super) fn room(&self) -> u64 {
-        let tokens = self.tokens.map(|tokens| tokens.available().saturating_sub(self.unstarted));
-        self.free_permits().min(tokens.unwrap_or(u64::MAX))
+        self.free_permits().min(self.free_tokens())
+    }
+
+    /// Returns the tokens that are neither spent nor reserved for claimed jobs.
+    pub(super) fn free_tokens(&self) -> u64 {
+        self.tokens.map_or(u64::MAX, |tokens| tokens.available().saturating_sub(self.unstarted))
     }
 
     /// Returns the gate's capacity when it is unused.
@@ -55,9 +75,39 @@ impl GateUsage {
         size_of_limit(self.limit)
     }
 
-    pub(super) fn add(&mut self, needs_token: bool) {
+    /// Returns the tokens that a job needs to start. If a lowered limit has left its `cost` above the
+    /// burst, a full bucket suffices, and the start leaves the bucket in debt.
+    pub(super) fn need(&self, cost: u64) -> u64 {
+        self.tokens.map_or(cost, |tokens| cost.min(tokens.burst()))
+    }
+
+    /// Returns the tokens that are saved for jobs that come before `job`.
+    pub(super) fn saved_before(&self, job: JobSortKey) -> u64 {
+        self.savings.iter().filter(|it| it.job < job).map(|it| it.tokens).sum()
+    }
+
+    /// Returns `true` if the rate covers `cost`, after `ahead` tokens for other jobs.
+    pub(super) fn has_tokens(&self, ahead: u64, cost: u64) -> bool {
+        self.free_tokens() >= ahead + self.need(cost)
+    }
+
+    /// Returns when to check again whether the gate [has these tokens](Self::has_tokens).
+    pub(super) fn tokens_at(&self, ahead: u64, cost: u64, now_ms: u64) -> u64 {
+        let others = self.unstarted + ahead;
+        let at_ms = self.tokens.map_or(0, |it| it.covers_at_ms(others + self.need(cost)));
+        // The other jobs may never start.
+        at_ms.clamp(now_ms + 1, if others > 0 { now_ms + WAKE_FALLBACK_MS } else { u64::MAX })
+    }
+
+    /// Returns `true` if a job of this cost may be claimed, after `ahead` tokens for other jobs.
+    pub(super) fn fits(&self, ahead: u64, cost: u64) -> bool {
+        self.free_permits() > 0 && self.has_tokens(ahead, cost)
+    }
+
+    /// Counts a claimed job, for which `tokens` are reserved.
+    pub(super) fn add(&mut self, tokens: u64) {
         self.held += 1;
-        self.unstarted += u64::from(needs_token);
+        self.unstarted += tokens;
     }
 }
 
@@ -79,30 +129,37 @@ impl<'a> Meter<'a> {
         Self { rules, now_ms, is_counted: false, positions, readings }
     }
 
-    /// Reads the gates of a job. Returns their positions in `readings`, in the order of their scopes.
+    /// Reads the gates of a job. Returns its charges, in the order of their scopes.
     pub(super) fn read<R: GateRows>(
         &mut self,
         rows: &R,
         names: Names<'_>,
-    ) -> Result<Vec<usize>, R::Error> {
-        let (rules, mut positions) = (self.rules, Vec::new());
+    ) -> Result<Vec<Charge>, R::Error> {
+        let (rules, mut charges) = (self.rules, Vec::new());
         for (scope, name, limit) in rules.gates(names) {
             if !std::mem::replace(&mut self.is_counted, true) {
                 rows.held(&mut |names, needs_token| {
                     for (scope, name, limit) in rules.gates(names) {
                         let at = self.position(scope, name, limit);
-                        self.readings[at].add(needs_token);
+                        self.readings[at].add(if needs_token {
+                            names.cost(scope, name)
+                        } else {
+                            0
+                        });
                     }
                 })?;
             }
             let at = self.position(scope, name, limit);
             let reading = &mut self.readings[at];
             if limit.rate.is_some() && reading.tokens.is_none() {
-                reading.tokens = Tokens::new(limit, rows.bucket(&reading.gate)?, self.now_ms);
+                let (bucket, mut savings) = rows.bucket_and_savings(&reading.gate)?;
+                savings.retain(|it| it.until_ms > self.now_ms);
+                (reading.tokens, reading.savings) =
+                    (Tokens::new(limit, bucket, self.now_ms), savings);
             }
-            positions.push(at);
+            charges.push(Charge { gate: at, cost: names.cost(scope, name) });
         }
-        Ok(positions)
+        Ok(charges)
     }
 
     fn position(&mut self, scope: LimitScope, name: &str, limit: Limit) -> usize {
@@ -118,6 +175,7 @@ impl<'a> Meter<'a> {
                 unstarted: 0,
                 tokens: None,
                 pause_end_ms,
+                savings: Vec::new(),
             });
             at
         })
@@ -134,13 +192,14 @@ pub fn closed_gate<'a, R: GateRows>(
 ) -> impl FnMut(Names<'_>) -> Result<Option<(LimitScope, String)>, R::Error> {
     let mut meter = Meter::new(rules, now_ms);
     move |names| {
-        let positions = meter.read(rows, names)?;
-        let closed = positions.iter().map(|at| &meter.readings[*at]).find(|it| it.room() == 0);
+        let charges = meter.read(rows, names)?;
+        let closed = charges.iter().find(|it| !meter.readings[it.gate].fits(0, it.cost));
+        let closed = closed.map(|it| &meter.readings[it.gate]);
         Ok(closed.map(|GateUsage { gate: (scope, name), .. }| (*scope, name.to_string())))
     }
 }
 
-/// Counts the starts of one request per rate-limited gate.
+/// Counts the tokens that the starts of one request take, per rate-limited gate.
 #[derive(Debug, Default)]
 pub struct Starts(BTreeMap<Gate, (Limit, u64)>);
 
@@ -148,7 +207,7 @@ impl Starts {
     /// Counts the start of a job.
     pub fn add(&mut self, rules: &Rules, names: Names<'_>) {
         for (scope, name, limit) in rules.gates(names).filter(|(.., limit)| limit.rate.is_some()) {
-            self.0.entry((scope, name.into())).or_insert((limit, 0)).1 += 1;
+            self.0.entry((scope, name.into())).or_insert((limit, 0)).1 += names.cost(scope, name);
         }
     }
 

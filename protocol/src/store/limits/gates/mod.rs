@@ -11,6 +11,7 @@ mod matching;
 mod meter;
 mod resuming;
 mod rivals;
+mod savings;
 
 pub use self::bucket::Bucket;
 pub use self::claim::{GatedJobs, ON_PERMIT, Wake, claim};
@@ -18,5 +19,6 @@ pub use self::insert::{InsertAdmission, admit_insert};
 pub use self::matching::{Names, Rules};
 pub use self::meter::{GateRows, Starts, closed_gate};
 pub use self::resuming::{ResumingFlow, ResumingFlows};
-pub use self::rivals::{JobSortKey, WaitingJobs, first_queued};
+pub use self::rivals::{JobSortKey, ParkedJob, WaitingJobs, first_queued};
+pub use self::savings::Saving;
 pub use super::rules::Gate;

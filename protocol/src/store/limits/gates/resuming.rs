@@ -3,7 +3,7 @@
 //! A rate counts the start and the retries of a flow, so a resuming flow needs only permits. But
 //! the usual selection skips every job of a gate without tokens, and would put the flow behind the
 //! gate's whole backlog. Stores therefore keep a second index of the due flows that resume, and a
-//! claim takes from it those that are *held*: a gate of theirs has no token, and all have a permit.
+//! claim takes from it those that are *held*: a gate of theirs lacks the tokens for a start, and all have a permit.
 //!
 //! At a priority with resuming flows, the usual selection gets half of the claim's room first. Held
 //! flows come next, tenant by tenant, and whichever has more jobs gets the rest.
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::matching::Names;
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
+use crate::job::costs::LimitCosts;
 use crate::job::queue::{HandlerQueue, queue_name};
 use crate::store::jobs::claims::DueJob;
 
@@ -25,6 +26,8 @@ pub struct ResumingFlow {
     pub lane: HandlerQueue,
     /// The flow's limit key.
     pub key: Option<Arc<str>>,
+    /// The flow's limit keys with costs. If this is set, `key` is not.
+    pub costs: Option<LimitCosts>,
     /// Whether the flow is a crash suspect.
     pub is_suspect: bool,
 }
@@ -33,7 +36,10 @@ impl ResumingFlow {
     pub(super) fn names(&self) -> Names<'_> {
         let HandlerQueue { handler, queue } = &self.lane;
         let (tenant, queue) = (self.job.tenant.as_str(), queue_name(queue.as_ref()));
-        Names([self.key.as_deref(), Some(tenant), Some(queue), Some(handler.as_str())])
+        Names(
+            [self.key.as_deref(), Some(tenant), Some(queue), Some(handler.as_str())],
+            self.costs.as_ref(),
+        )
     }
 
     pub(super) fn is_skipped_by(&self, filter: &ClaimFilter) -> bool {

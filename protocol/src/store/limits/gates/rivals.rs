@@ -23,6 +23,30 @@ use crate::store::limits::rules::LimitScope;
 /// The priority, due time and seq of a waiting job. The lowest sort key goes first.
 pub type JobSortKey = (Reverse<i16>, u64, u64);
 
+/// A job that is parked at a limit key.
+#[derive(Clone, Debug)]
+pub struct ParkedJob {
+    /// The job's priority, due time and seq.
+    pub job: JobSortKey,
+    /// The job's tenant.
+    pub tenant: Tenant,
+    /// The job's cost at that key.
+    pub cost: u64,
+}
+
+impl ParkedJob {
+    /// Returns a predicate for `take_while` that ends a list at the first job whose predecessors cost
+    /// more than `tokens`, and includes that job.
+    pub fn within(tokens: u64) -> impl FnMut(&Self) -> bool {
+        let (mut ahead, mut is_over) = (0, false);
+        move |job| {
+            let was_over = std::mem::replace(&mut is_over, ahead > tokens);
+            ahead += job.cost;
+            !was_over
+        }
+    }
+}
+
 /// The waiting jobs of all nodes, in queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
 pub trait WaitingJobs: GateRows {
@@ -31,14 +55,16 @@ pub trait WaitingJobs: GateRows {
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Self::Error>;
 
     /// Returns the first `max` parked jobs of a limit key in a lane, by priority, tenant and age. With
-    /// `after`, only the jobs of that priority and of later tenants count.
+    /// `after`, only the jobs of that priority and of later tenants count. The list stays
+    /// [within](ParkedJob::within) `tokens`.
     fn parked(
         &self,
         lane: &HandlerQueue,
         key: &str,
         after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> Result<Vec<(JobSortKey, Tenant)>, Self::Error>;
+        tokens: u64,
+    ) -> Result<Vec<ParkedJob>, Self::Error>;
 
     /// Returns the result of [`first_queued`] for a lane.
     fn queued(
@@ -132,9 +158,11 @@ fn find<S: WaitingJobs>(
             except.handlers.contains(&lane.handler) || except.queues.contains(&lane.queue);
         let sort_keys = match scope {
             _ if (is_served && !is_excluded) || overtaken.contains(&lane) => continue,
-            LimitScope::Key => {
-                store.parked(&lane, name, None, max)?.into_iter().map(|(job, _)| job).collect()
-            }
+            LimitScope::Key => store
+                .parked(&lane, name, None, max, u64::MAX)?
+                .into_iter()
+                .map(|it| it.job)
+                .collect(),
             LimitScope::Tenant => store.queued(&lane, Tenant::new(name).ok().as_ref(), max)?,
             LimitScope::Queue if queue_name(lane.queue.as_ref()) != &**name => continue,
             LimitScope::Handler if lane.handler.as_str() != &**name => continue,

@@ -41,7 +41,11 @@ impl JobTable {
         let is_distant = row.due.clock == ClockKind::Monotonic
             && Halted::is_distant(row.due.ms, now.monotonic_ms);
         let (part, status) = CensusPart::of(row.state, readiness, row.is_parked, is_distant)?;
-        let has_key = matches!(part, CensusPart::Parked | CensusPart::Held);
+        let limit_key = match part {
+            CensusPart::Parked => row.parking_key().cloned(),
+            CensusPart::Held => row.spec.terms.limit.clone(),
+            _ => None,
+        };
         Some(JobTally {
             lane: lane_id(&HandlerQueue::of(&row.spec)),
             part,
@@ -49,7 +53,7 @@ impl JobTable {
             handler: Some(row.spec.handler.clone()),
             queue: queue(row),
             tenant: by_tenant.then(|| row.spec.tenant.as_str().into()),
-            limit_key: row.spec.terms.limit.clone().filter(|_| has_key),
+            limit_key,
             jobs: 1,
             due_for: Duration::from_millis(now.by(row.due.clock).saturating_sub(row.due.ms)),
             seqs: Some(seq..=seq),

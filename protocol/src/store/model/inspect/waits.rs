@@ -49,7 +49,7 @@ impl JobTable {
                 .clone()
                 .filter(|_| row.state == JobState::Failed && now.until(row.due) > 0),
             postponement: row.postponement,
-            limit: match &row.spec.terms.limit {
+            limit: match row.parking_key() {
                 Some(key) if row.is_parked => Some((LimitScope::Key, key.to_string())),
                 _ if row.state == JobState::Queued => closed_gate(Names::of(&row.spec)),
                 _ => None,

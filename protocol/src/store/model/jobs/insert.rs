@@ -103,6 +103,7 @@ impl JobTable {
         let claim = job.claim
             && first == JobState::Queued
             && is_free
+            && job.spec.terms.limit_costs.is_none()
             && (admission == InsertAdmission::Granted || !self.gates.rules.restricts(&job.spec))
             && !self.is_paused(job.spec.terms.queue.as_ref());
         let start = claim && job.start && job.spec.may_start_at_once() && !job.spec.is_timer();
@@ -129,6 +130,7 @@ impl JobTable {
             is_after: false,
             is_key_deferred: false,
             is_parked,
+            parked_at: None,
             replaced_by: None,
             failing_ms: None,
             postponement: None,

@@ -15,8 +15,8 @@ use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::{ClaimDue, ClaimReport, DueJob, DueSet, InMemory};
 use crate::store::jobs::queues::{HandlerQueue, of_handler};
 use crate::store::limits::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ResumingFlow, ResumingFlows, Rules,
-    Starts, WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ParkedJob, ResumingFlow,
+    ResumingFlows, Rules, Saving, Starts, WaitingJobs, Wake, first_queued,
 };
 use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
@@ -105,6 +105,12 @@ impl GateRows for JobTable {
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         Ok(self.gates.buckets.get(gate).copied())
     }
+
+    fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
+        let savings =
+            if gate.0 == LimitScope::Key { self.gates.wakes.savings(&gate.1) } else { &[] };
+        Ok((self.bucket(gate)?, savings.to_vec()))
+    }
 }
 
 /// The table and the request of one claim that is subject to limits.
@@ -125,6 +131,10 @@ impl GateRows for TableClaim<'_> {
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         self.table.bucket(gate)
     }
+
+    fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
+        self.table.bucket_and_savings(gate)
+    }
 }
 
 impl WaitingJobs for TableClaim<'_> {
@@ -143,14 +153,19 @@ impl WaitingJobs for TableClaim<'_> {
         key: &str,
         after: Option<(i16, &Tenant)>,
         max: usize,
-    ) -> Result<Vec<(JobSortKey, Tenant)>, !> {
+        tokens: u64,
+    ) -> Result<Vec<ParkedJob>, !> {
         let Some(parked) = self.table.gates.parked.get(&(lane.clone(), key.into())) else {
             return Ok(Vec::new());
         };
         let from = after.map(|(priority, of)| (Reverse(priority), of.clone(), u64::MAX, u64::MAX));
         let jobs = parked.range((from.map_or(Unbounded, Excluded), Unbounded)).take(max);
         let jobs = jobs.take_while(|job| after.is_none_or(|(priority, _)| job.0.0 == priority));
-        Ok(jobs.cloned().map(|(level, of, due_ms, seq)| ((level, due_ms, seq), of)).collect())
+        let job = |(level, tenant, due_ms, seq)| {
+            let cost = Names::of(&self.table.rows[&seq].spec).cost(LimitScope::Key, key);
+            ParkedJob { job: (level, due_ms, seq), tenant, cost }
+        };
+        Ok(jobs.cloned().map(job).take_while(ParkedJob::within(tokens)).collect())
     }
 
     fn queued(
@@ -190,7 +205,8 @@ impl ResumingFlows for TableClaim<'_> {
         let flow = |job: DueJob| {
             let row = &self.table.rows[&job.seq];
             let (key, is_suspect) = (row.spec.terms.limit.clone(), row.is_suspect);
-            ResumingFlow { job, lane: lane.clone(), key, is_suspect }
+            let costs = row.spec.terms.limit_costs.clone();
+            ResumingFlow { job, lane: lane.clone(), key, costs, is_suspect }
         };
         Ok(jobs.into_iter().flatten().map(flow).collect())
     }
@@ -220,12 +236,18 @@ impl GatedJobs for TableClaim<'_> {
         Ok(self.table.gates.wakes.move_all(key, at_ms))
     }
 
-    fn park(&mut self, seq: u64) -> Result<(), !> {
+    fn save(&mut self, key: &str, lane: &HandlerQueue, saving: Option<&Saving>) -> Result<(), !> {
+        self.table.gates.wakes.save(key, lane, saving);
+        Ok(())
+    }
+
+    fn park(&mut self, seq: u64, key: &Arc<str>) -> Result<(), !> {
         self.table.change(seq, |row| {
             // A job with an error is parked as failed, because the `error` of a scheduled job would
             // be read as a snooze reason.
             row.state = if row.error.is_some() { JobState::Failed } else { JobState::Scheduled };
             row.is_parked = true;
+            row.parked_at = row.spec.terms.limit_costs.is_some().then(|| key.clone());
         });
         Ok(())
     }

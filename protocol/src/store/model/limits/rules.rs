@@ -65,7 +65,7 @@ impl Apply<ListLimits> for JobTable {
                 let is_held = matches!(row.state, JobState::Claimed | JobState::Running);
                 let waits = counted < max && (row.state == JobState::Queued || row.is_parked);
                 counted += u64::from(waits);
-                if let Some(name) = scope.of(&row.spec).filter(|_| is_held || waits) {
+                for name in scope.names(&row.spec).filter(|_| is_held || waits) {
                     let (in_use, waiting) = jobs.entry(name).or_default();
                     *(if is_held { in_use } else { waiting }) += 1;
                 }

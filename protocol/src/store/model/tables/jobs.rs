@@ -67,6 +67,8 @@ pub(crate) struct TableRow {
     /// Whether the job is due but hidden from claims until its limit key has room. Its state is
     /// then scheduled or failed.
     pub(crate) is_parked: bool,
+    /// The limit key at which a job with costs was last parked.
+    pub(crate) parked_at: Option<Arc<str>>,
     /// The job that has replaced this one: a newer job with the same debounce key.
     pub(crate) replaced_by: Option<JobId>,
     pub(crate) charges: Charges,
@@ -105,6 +107,11 @@ pub(crate) struct TableRow {
 }
 
 impl TableRow {
+    /// Returns the limit key at which the job waits while it is parked.
+    pub(crate) fn parking_key(&self) -> Option<&Arc<str>> {
+        self.spec.terms.limit.as_ref().or(self.parked_at.as_ref())
+    }
+
     /// Returns an unstarted job to its queue.
     pub(crate) fn release(&mut self) {
         (self.state, self.owner, self.token) = (JobState::Queued, None, self.token.next());

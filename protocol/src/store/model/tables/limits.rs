@@ -19,7 +19,7 @@ use crate::store::limits::gates::{Bucket, Gate, Rules};
 pub(crate) type LaneKey = (HandlerQueue, Arc<str>);
 
 /// The priority, tenant, due time and seq of a parked job.
-pub(crate) type ParkedJob = (Reverse<i16>, Tenant, u64, u64);
+pub(crate) type ParkedEntry = (Reverse<i16>, Tenant, u64, u64);
 
 /// The table's state of mesh-wide limits.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct LimitState {
     pub(crate) buckets: BTreeMap<Gate, Bucket>,
     /// The buckets by the time at which they are full.
     pub(crate) filling: BTreeSet<(u64, Gate)>,
-    pub(crate) parked: BTreeMap<LaneKey, BTreeSet<ParkedJob>>,
+    pub(crate) parked: BTreeMap<LaneKey, BTreeSet<ParkedEntry>>,
     pub(crate) wakes: WakeIndex,
     /// The queued and parked flows that resume from a suspension.
     pub(crate) resuming: BTreeMap<HandlerQueue, DueSet>,
@@ -74,7 +74,7 @@ impl LimitState {
     }
 }
 
-fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, ParkedJob)> {
-    let lane_key = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
+fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, ParkedEntry)> {
+    let lane_key = (HandlerQueue::of(&row.spec), row.parking_key()?.clone());
     Some((lane_key, (Reverse(row.spec.priority), row.spec.tenant.clone(), row.due.ms, seq)))
 }

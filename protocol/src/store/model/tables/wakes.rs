@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use super::sets::remove_from;
 use crate::store::jobs::queues::HandlerQueue;
-use crate::store::limits::gates::{ON_PERMIT, Wake};
+use crate::store::limits::gates::{ON_PERMIT, Saving, Wake};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WakeIndex {
     by_key: BTreeMap<Arc<str>, BTreeMap<HandlerQueue, u64>>,
     pub(crate) by_lane: BTreeMap<HandlerQueue, BTreeSet<(u64, Arc<str>)>>,
+    savings: BTreeMap<Arc<str>, Vec<Saving>>,
 }
 
 impl WakeIndex {
@@ -32,13 +33,32 @@ impl WakeIndex {
     }
 
     pub(crate) fn set(&mut self, wake: &Wake) {
-        self.remove(wake);
+        self.unlist(wake);
         let Wake { lane, key, at_ms } = wake.clone();
         self.by_key.entry(key.clone()).or_default().insert(lane.clone(), at_ms);
         self.by_lane.entry(lane).or_default().insert((at_ms, key));
     }
 
-    pub(crate) fn remove(&mut self, Wake { lane, key, .. }: &Wake) {
+    pub(crate) fn remove(&mut self, wake: &Wake) {
+        self.save(&wake.key, &wake.lane, None);
+        self.unlist(wake);
+    }
+
+    pub(crate) fn savings(&self, key: &str) -> &[Saving] {
+        self.savings.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Sets or removes the saving of a wake, if that wake exists.
+    pub(crate) fn save(&mut self, key: &str, lane: &HandlerQueue, saving: Option<&Saving>) {
+        let mut savings = self.savings.remove(key).unwrap_or_default();
+        savings.retain(|it| it.lane != *lane);
+        savings.extend(saving.filter(|_| self.contains(lane, key)).cloned());
+        if !savings.is_empty() {
+            self.savings.insert(key.into(), savings);
+        }
+    }
+
+    fn unlist(&mut self, Wake { lane, key, .. }: &Wake) {
         let Some(lanes) = self.by_key.get_mut(key) else { return };
         let Some(at_ms) = lanes.remove(lane) else { return };
         if lanes.is_empty() {

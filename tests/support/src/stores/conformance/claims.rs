@@ -75,6 +75,7 @@ pub(super) async fn claimed_job_has_every_field_that_it_was_inserted_with(t: Sub
             expires: Some(Due::At { unix_ms: START_MS + 4 }),
             serial: Some("".into()),
             limit: None,
+            limit_costs: None,
             trace: TraceContext::new(PARENT, "vendor=a b"),
             after: None,
             queue: Some("ü".parse().unwrap()),

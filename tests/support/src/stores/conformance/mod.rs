@@ -22,6 +22,7 @@ mod history;
 mod inserts;
 mod job_output;
 mod leases;
+mod limit_costs;
 mod mailbox;
 mod manual_retry;
 mod mesh_limits;
@@ -408,6 +409,17 @@ cases! {
     waits {
         store_lists_every_reason_why_a_job_is_waiting,
         a_snoozed_job_is_scheduled_and_has_no_error,
+    }
+    limit_costs {
+        start_takes_its_cost_from_the_rate_of_each_key,
+        unstarted_claim_reserves_its_cost_until_it_is_released,
+        job_holds_one_permit_of_each_key_or_none,
+        cheap_jobs_do_not_starve_a_costly_one,
+        tokens_saved_for_a_cancelled_job_go_to_the_next_jobs,
+        customer_at_its_own_limit_does_not_hold_up_a_shared_key,
+        cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid,
+        pausing_any_key_of_a_job_holds_it,
+        insert_leaves_a_job_with_costs_to_a_claim,
     }
     pauses {
         pause_holds_back_only_its_own_jobs_and_ends_on_time,

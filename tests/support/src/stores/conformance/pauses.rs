@@ -22,7 +22,7 @@ fn job(scope: LimitScope, name: &str, n: u64) -> JobSpec {
     if scope == LimitScope::Key { with_key(spec(n), name) } else { of_tenant(n, name) }
 }
 
-async fn pause(t: &Subject, scope: LimitScope, name: &str, change: PauseChange) -> bool {
+pub(super) async fn pause(t: &Subject, scope: LimitScope, name: &str, change: PauseChange) -> bool {
     ask(&t.store, PauseGate { gate: (scope, name.into()), change }).await.unwrap()
 }
 
@@ -31,7 +31,7 @@ async fn listed(t: &Subject) -> Vec<(LimitScope, String, Option<Duration>)> {
     pauses.into_iter().map(|it| (it.scope, it.name.to_string(), it.ends_in)).collect()
 }
 
-async fn waits(t: &Subject, n: u64) -> Vec<WaitReason> {
+pub(super) async fn waits(t: &Subject, n: u64) -> Vec<WaitReason> {
     let waits = ask(&t.store, ReadWaits { jobs: vec![id(n)] }).await.unwrap();
     waits.into_iter().flat_map(|(_, reasons)| reasons).collect()
 }

@@ -30,8 +30,8 @@ use self::sequence::{CRASH_RULE, Reads, run_sequence};
 use self::step::{ClaimChoice, Step};
 use self::values::{some_claim_choice, some_job};
 use self::workloads::{
-    actor_step, backlog_step, chain_step, debounce_step, family_step, flow_step, session_step,
-    some_limit, some_pause, step,
+    actor_step, backlog_step, chain_step, cost_step, debounce_step, family_step, flow_step,
+    session_step, some_limit, some_pause, step,
 };
 use crate::stores::*;
 
@@ -59,7 +59,7 @@ pub fn check_actors(open: impl AsyncFn(CrashRule) -> Subject) {
     check_sequences(open, Parking::AsTheModel, &turns, crate::sized(4, 80));
 }
 
-/// Like [`check`], but also sets mesh-wide limits, and then also pauses limit keys and tenants.
+/// Like [`check`], but also sets mesh-wide limits, and then also pauses gates and gives jobs costs.
 pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Parking) {
     check_steps(&open, parking, with_limits);
     check_steps(&open, parking, |step| {
@@ -67,6 +67,8 @@ pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Park
             vec![(LimitScope::Key, "k/a"), (LimitScope::Key, "k/b"), (LimitScope::Tenant, "x")];
         prop_oneof![8 => with_limits(step), 1 => some_pause(gates)].boxed()
     });
+    let costs = proptest::collection::vec((cost_step(), some_claim_choice()), 20..80);
+    check_sequences(&open, parking, &costs, crate::sized(6, 100));
     let updates = prop_oneof![6 => with_limits(backlog_step().boxed()), 1 => some_update()];
     let updates = proptest::collection::vec((updates, some_claim_choice()), 20..80);
     check_sequences(open, parking, &updates, crate::sized(2, 40));

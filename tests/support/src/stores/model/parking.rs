@@ -42,6 +42,7 @@ pub(super) async fn claim_alike(
     model: &Subject,
     subject: &Subject,
     m: ClaimDue,
+    has_costs: bool,
 ) -> Option<Vec<(Claim, Owner)>> {
     let limits = ask(&model.store, ListLimits::EXACT).await.unwrap();
     let of_keys = || limits.iter().filter(|it| it.target.scope == LimitScope::Key);
@@ -67,6 +68,12 @@ pub(super) async fn claim_alike(
     if got != expected && of_keys().next().is_some() && has_jobs(&got) && has_jobs(&expected) {
         return None;
     }
+    if has_costs && got != expected && got.is_ok() && expected.is_ok() {
+        for (t, _) in [(model, &expected), (subject, &got)].iter().filter(|it| !has_jobs(it.1)) {
+            assert!(catches_up(t, &m).await, "{got:?} differs from {expected:?}, to {m:?}");
+        }
+        return None;
+    }
     assert_eq!(got, expected, "to {m:?}");
     // The order in which jobs start decides which of them a crash counts against, so stop comparing
     // if the orders differ.
@@ -74,4 +81,18 @@ pub(super) async fn claim_alike(
         return None;
     }
     Some(expected.iter().flatten().map(|job| (job.claim(), m.owner.clone())).collect())
+}
+
+/// Returns `true` if a store that has claimed nothing, unlike the other store, has a reason. A claim may
+/// only have moved jobs from one of their keys to another. A key may also be saving for a job whose
+/// tokens an unstarted claim has reserved.
+async fn catches_up(t: &Subject, m: &ClaimDue) -> bool {
+    for _ in 0..JOBS {
+        t.clock.advance(Duration::from_millis(WAKE_FALLBACK_MS));
+        if !ask(&t.store, m.clone()).await.unwrap().is_empty() {
+            return true;
+        }
+    }
+    let rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
+    rows.iter().any(|row| row.state == JobState::Claimed)
 }

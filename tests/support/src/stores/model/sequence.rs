@@ -49,8 +49,10 @@ pub(super) async fn run_sequence(
     // read only at the end. Every call to `overview` still checks that those jobs do not exist.
     let mut used = BTreeSet::new();
     let (mut known, mut parcels) = (details(&model).await, 0);
+    let mut has_costs = false;
     for (step, how) in steps {
         let mut step = aim(step, how, &newest);
+        has_costs |= matches!(&step, Step::Insert(m) if m.jobs.iter().any(|it| it.spec.terms.limit_costs.is_some()));
         if let (
             Step::Claim(ClaimDue { owner, .. }) | Step::Host(owner, _),
             ClaimChoice::Current | ClaimChoice::Stale | ClaimChoice::Successor,
@@ -71,10 +73,12 @@ pub(super) async fn run_sequence(
             parcels += m.outgoing.len() as i64;
         }
         let given = match step.clone() {
-            Step::Claim(m) if parking == Parking::Own => claim_alike(&model, &subject, m).await,
+            Step::Claim(m) if parking == Parking::Own => {
+                claim_alike(&model, &subject, m, has_costs).await
+            }
             Step::FinishAndClaim(finish, m) if parking == Parking::Own => {
                 take(pair, Step::Finish(finish), parking).await;
-                claim_alike(&model, &subject, m).await
+                claim_alike(&model, &subject, m, has_costs).await
             }
             Step::Insert(mut m) if parking == Parking::Own => {
                 // Insert jobs with a limit key unclaimed. Whether an insert may claim them depends

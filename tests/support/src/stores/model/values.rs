@@ -80,6 +80,7 @@ pub(super) fn some_job() -> impl Strategy<Value = NewJob> {
                 expires,
                 serial,
                 limit: (n % 3 > 0).then(|| ["k/a", "k/b"][usize::from(n % 4 == 0)].into()),
+                limit_costs: None,
                 after,
                 queue,
                 trace: None,

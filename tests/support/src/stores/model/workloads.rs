@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meshwork_protocol::fair::{ClaimFilter, Reserve, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::{Generation, Owner, Tenant};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::store::actors::bounds::{MESSAGE_KEPT, TIMER_RECHECK};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
@@ -198,6 +199,34 @@ pub(super) fn some_limit() -> impl Strategy<Value = Step> {
     (select(targets), limit, any::<bool>()).prop_map(|(target, limit, is_default)| {
         Step::SetLimit(SetLimit { target, limit, is_default })
     })
+}
+
+/// Generates steps that keep a backlog of jobs with costs and several limit keys. Some costs exceed a burst.
+pub(super) fn cost_step() -> impl Strategy<Value = Step> {
+    let costs = proptest::collection::vec((select(vec!["k/a", "k/b", "c"]), 1_u32..5), 0..4);
+    let job = (some_job(), costs).prop_map(|(job, costs)| {
+        let limit_costs = LimitCosts::new(costs).ok();
+        let Terms { limit, queue, .. } = job.spec.terms.clone();
+        let limit = limit.filter(|_| limit_costs.is_none());
+        let terms = Terms { limit, limit_costs, queue, ..Terms::default() };
+        let spec =
+            JobSpec { handler: handler("digest"), terms, max_attempts: 9, ..(*job.spec).clone() };
+        NewJob { spec: spec.into(), ..job }
+    });
+    let rule = (select(vec!["*", "k/a", "c"]), 2_u32..7, proptest::option::of(1_u32..4));
+    let rule = rule.prop_map(|(pattern, burst, concurrency)| {
+        let mut limit = Limit::new().rate(1, Duration::from_millis(4)).burst(burst);
+        limit.concurrency = concurrency;
+        Step::SetLimit(SetLimit { target: pattern.into(), limit: Some(limit), is_default: false })
+    });
+    prop_oneof![
+        16 => backlog_step(),
+        5 => proptest::collection::vec(job, 3..9)
+            .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
+        3 => rule,
+        1 => some_limit(),
+        1 => some_pause(vec![(LimitScope::Key, "k/b"), (LimitScope::Key, "c")]),
+    ]
 }
 
 /// Generates requests that pause or resume one of `gates`.

@@ -2,6 +2,7 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{Generation, HandlerName};
+use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::store::actors::state::State;
 use meshwork_protocol::store::actors::turns::{NextWork, OpenTurn, OpenTurns, OpenedTurn};
 use meshwork_protocol::store::{StoreError, StoreResult, queue_name};
@@ -48,6 +49,8 @@ struct ProbeRow<'a> {
     handler: &'a str,
     queue: &'a str,
     limit_key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit_costs: Option<&'a LimitCosts>,
 }
 
 impl<'a> OpenTurnRow<'a> {
@@ -66,6 +69,7 @@ impl<'a> OpenTurnRow<'a> {
                 handler: it.handler.as_str(),
                 queue: queue_name(it.terms.queue.as_ref()),
                 limit_key: it.terms.limit.as_deref(),
+                limit_costs: it.terms.limit_costs.as_ref(),
             }),
         }
     }

@@ -11,7 +11,8 @@ DECLARE
             (2, '{backlog, caller, candidate, claim, gating, range, search}'::text[]),
             (3, '{admission, due_level, head, insertion, rival}'),
             (4, '{opened}'),
-            (5, '{timer_survey}')
+            (5, '{timer_survey}'),
+            (6, '{saving}')
         ) v(since, names), unnest(v.names) name, pg_type t
         -- Upgrades up to version 5 kept each old type under the second name.
         WHERE t.typnamespace = 'meshwork'::regnamespace AND t.typname IN (name, name || '_before_migration')
@@ -34,6 +35,7 @@ END $$;
 DO $$ BEGIN
     IF (SELECT version FROM meshwork.store) >= 2 THEN
         DROP FUNCTION IF EXISTS meshwork.exchange;
+        DROP FUNCTION IF EXISTS meshwork.measure(meshwork.gate, jsonb, int8range, bigint);
     END IF;
     IF (SELECT version FROM meshwork.store) >= 3 THEN
         DROP FUNCTION IF EXISTS meshwork.next_signal(uuid, text), meshwork.answer_to(meshwork.steps),
@@ -52,5 +54,6 @@ DO $$ BEGIN
     -- The other functions of earlier versions that are gone, or whose signature has changed.
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer),
         meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text),
+        meshwork.names_of(integer, text, text, text, integer),
         meshwork.successor_id(uuid, bigint), meshwork.record_defaults(integer, text[], text[], bigint[]);
 END $$;

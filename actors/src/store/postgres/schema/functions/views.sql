@@ -20,7 +20,7 @@ SELECT
     to_timestamp(j.enqueued_ms / 1000.0) AS enqueued_at,
     to_timestamp(int8smaller(s.due_ms, 253402300799999) / 1000.0) AS due_at,
     to_timestamp(s.finished_ms / 1000.0) AS finished_at,
-    s.limit_key, j.debounce_key, s.replaced_by,
+    CASE WHEN s.limit_costs IS NULL THEN s.limit_key END AS limit_key, j.debounce_key, s.replaced_by,
     -- The other options, as the parameters of `enqueue` name them. A node can store times beyond the range of these
     -- types, and `int8smaller`, unlike `least`, keeps a null.
     s.unique_key, coalesce(s.serial_key, s.deferred_key) AS serial_key, j.at_most_once, j.timeout_ms, j.backoff_ms, j.backoff_max_ms,
@@ -39,7 +39,7 @@ SELECT
         SELECT p.other FROM meshwork.prerequisites p JOIN meshwork.jobs k ON k.id = p.other
         WHERE p.job = j.id AND NOT p.must_succeed ORDER BY p.nth
     ) AS after_end,
-    j.metadata::jsonb AS metadata
+    j.metadata::jsonb AS metadata, s.limit_costs
 FROM meshwork.jobs j
 JOIN meshwork.job_states s USING (id)
 JOIN meshwork.nodes a ON a.seq = s.affinity

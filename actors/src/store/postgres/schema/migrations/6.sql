@@ -5,7 +5,8 @@ ALTER TABLE meshwork.job_states DROP COLUMN needs_4, DROP COLUMN is_declared;
 ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
-    ADD COLUMN postponement smallint;
+    ADD COLUMN postponement smallint, ADD COLUMN limit_costs jsonb;
+ALTER TABLE meshwork.limit_wakes ADD COLUMN saved_tokens bigint, ADD COLUMN saved_until_ms bigint, ADD COLUMN saved_for bigint[];
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 
@@ -89,4 +90,5 @@ CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority D
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
-CREATE INDEX held_by_key ON meshwork.job_states (limit_key) WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
+CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END))
+    WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};

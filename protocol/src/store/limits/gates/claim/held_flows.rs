@@ -97,9 +97,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 
     fn take_if_held(&mut self, flow: &ResumingFlow) -> Result<(), S::Error> {
         let (seq, gates) = (flow.job.seq, self.meter.read(self.store, flow.names())?);
-        let readings = || gates.iter().map(|at| &self.meter.readings[*at]);
-        if readings().all(|it| it.free_permits() > 0)
-            && readings().any(|it| it.room() == 0)
+        if gates.iter().all(|it| self.meter.readings[it.gate].free_permits() > 0)
+            && gates.iter().any(|it| !self.meter.readings[it.gate].fits(0, it.cost))
             && let Some(job) = self.store.read(seq)?
         {
             self.take(TakenJob { seq, job, gates, needs_token: false })?;

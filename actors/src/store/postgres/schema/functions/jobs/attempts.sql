@@ -16,7 +16,7 @@ LANGUAGE sql STABLE AS $$
         s.suspect, j.handler, j.arguments, j.key, j.tenant, j.priority, j.run_at_ms, j.delay_ms, j.max_attempts,
         j.pinned, j.origin, j.enqueued_ms, j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.at_most_once,
         s.unique_key, j.expires_at_ms, j.expires_after_ms, coalesce(s.serial_key, s.deferred_key), j.trace, j.debounce_key, j.debounce_max_ms,
-        j.queue, s.limit_key, j.metadata
+        j.queue, CASE WHEN s.limit_costs IS NULL THEN s.limit_key END, s.limit_costs::text, j.metadata
     ))
 $$;
 

@@ -43,6 +43,28 @@ BEGIN
     ) END;
 END $$;
 
+-- Returns what is wrong with a job's limit keys and their costs, or null. `LimitCosts` and `Rules::check_costs` in
+-- `meshwork-protocol` are the specification.
+CREATE OR REPLACE FUNCTION meshwork.costs_problem(costs jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN 'limit_costs: ' || CASE WHEN jsonb_typeof(costs) <> 'object' THEN 'expected an object of integers' ELSE (
+        SELECT CASE WHEN count(*) NOT BETWEEN 1 AND {LIMIT_KEYS_MAX} THEN
+            format('the job has %s limit keys, must have 1 to {LIMIT_KEYS_MAX}', count(*))
+        ELSE min(CASE
+            WHEN octet_length(e.key) NOT BETWEEN 1 AND {KEY_BYTES_MAX} OR meshwork.has_control(e.key) THEN format(
+                'the limit key %s is not valid; use 1 to {KEY_BYTES_MAX} bytes without control characters', to_json(left(e.key, 40))
+            )
+            WHEN CASE WHEN e.value::text ~ '^[1-9][0-9]{0,8}$' THEN e.value::integer > {LIMIT_COUNT_MAX} ELSE true END THEN
+                format('the cost of %s is %s, must be 1 to {LIMIT_COUNT_MAX}', to_json(e.key), left(e.value::text, 40))
+            ELSE (
+                SELECT format(
+                    'the cost of %s is %s, but its limit has a burst of %s; raise the burst, or split the job', to_json(e.key), e.value, b.burst
+                ) FROM meshwork.rule(0, e.key) l, coalesce(l.burst, l.rate) b(burst) WHERE e.value::integer > b.burst
+            )
+        END) END FROM jsonb_each(costs) e
+    ) END;
+END $$;
+
 -- Returns what is wrong with its other options, or null. The planner inlines this function and the next three.
 CREATE OR REPLACE FUNCTION meshwork.option_problem(
     arguments text, key_bytes integer, limit_key text, max_attempts bigint, backoff_ms bigint, backoff_max_ms bigint,
@@ -118,7 +140,8 @@ CREATE OR REPLACE FUNCTION meshwork.enqueue(
     debounce_for interval DEFAULT NULL,
     debounce_max interval DEFAULT NULL,
     metadata jsonb DEFAULT NULL,
-    checks_id boolean DEFAULT true
+    checks_id boolean DEFAULT true,
+    limit_costs jsonb DEFAULT NULL
 ) RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET standard_conforming_strings = on AS $$
 #variable_conflict use_column
@@ -171,6 +194,13 @@ BEGIN
             WHEN enqueue.metadata IS NOT NULL THEN meshwork.metadata_problem(enqueue.metadata)
         END
     );
+    IF problem IS NULL AND enqueue.limit_costs IS NOT NULL THEN
+        IF enqueue.limit_key IS NOT NULL AND jsonb_typeof(enqueue.limit_costs) = 'object' THEN
+            limit_costs := jsonb_build_object(enqueue.limit_key, 1) || enqueue.limit_costs;
+        END IF;
+        limit_key := NULL;
+        problem := meshwork.costs_problem(enqueue.limit_costs);
+    END IF;
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
     END IF;
@@ -212,7 +242,7 @@ BEGIN
     FOR tries IN 1..9 LOOP
         INSERT INTO meshwork.job_states AS s (
             id, has_key, is_message, due_ms, token, affinity, inherits, handler, priority, state, due_by, waits_for, tenant, unique_of, unique_key,
-            serial_key, expires_by, expires_ms, queue, limit_key, awaited
+            serial_key, expires_by, expires_ms, queue, limit_key, limit_costs, awaited
         ) VALUES (
             job, enqueue.key IS NOT NULL, nullif(enqueue.pinned AND enqueue.key = enqueue.serial_key, false),
             CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
@@ -238,7 +268,8 @@ BEGIN
             enqueue.unique_key, enqueue.serial_key,
             CASE WHEN expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN expires_in_ms IS NOT NULL THEN {MONOTONIC_CLOCK} END,
             coalesce(expires_at_ms, meshwork.after(steady_ms, expires_in_ms)),
-            nullif(enqueue.queue, 'default'), enqueue.limit_key, enqueue.debounce_key IS NOT NULL
+            nullif(enqueue.queue, 'default'), CASE WHEN enqueue.limit_costs IS NULL THEN enqueue.limit_key ELSE '' END,
+            enqueue.limit_costs, enqueue.debounce_key IS NOT NULL
         ) ON CONFLICT DO NOTHING RETURNING s.handler, s.ctid INTO lane, place;
         EXIT WHEN FOUND;
         holder := meshwork.conflicting_job(job, enqueue.handler, enqueue.tenant, enqueue.unique_key);

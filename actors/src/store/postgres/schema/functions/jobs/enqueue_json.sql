@@ -133,7 +133,8 @@ DECLARE
         "expires_at": "string", "max_attempts": "number", "timeout": "string", "backoff": "string",
         "backoff_max": "string", "at_most_once": "boolean", "pinned": "boolean", "unique": "string",
         "serial": "string", "limit": "string", "after": "array", "traceparent": "string", "tracestate": "string",
-        "debounce": "string", "debounce_for": "string", "debounce_max": "string", "metadata": "object"
+        "debounce": "string", "debounce_for": "string", "debounce_max": "string", "metadata": "object",
+        "limit_costs": "object"
     }';
     field record;
     seen text[] := '{}';
@@ -234,7 +235,7 @@ BEGIN
         at_most_once => coalesce(job -> 'at_most_once' = 'true', false),
         pinned => coalesce(job -> 'pinned' = 'true', false),
         unique_key => job ->> 'unique', serial_key => job ->> 'serial', limit_key => job ->> 'limit',
-        debounce_key => job ->> 'debounce',
+        limit_costs => job -> 'limit_costs', debounce_key => job ->> 'debounce',
         debounce_for => meshwork.json_interval(meshwork.json_duration(place, 'debounce_for', job ->> 'debounce_for')),
         debounce_max => meshwork.json_interval(meshwork.json_duration(place, 'debounce_max', job ->> 'debounce_max')),
         after_end => awaited, must_succeed => must_succeed,

@@ -72,7 +72,7 @@ BEGIN
             backoff_max_ms bigint, timeout_ms bigint, at_most_once boolean, expires_at_ms bigint,
             expires_after_ms bigint, trace text, queue text, unique_key text, serial_key text, waits_for integer,
             debounce_key text, debounce_max_ms bigint, inherits smallint, metadata text, named_by uuid, named_run integer,
-            awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text
+            awaited boolean, affinity text, needs_lease boolean, claim boolean, start boolean, limit_key text, limit_costs text
         ), unnest(all_arguments)) WITH ORDINALITY u
         WHERE me.is_live OR u.needs_lease IS NULL
     ),
@@ -80,7 +80,7 @@ BEGIN
         INSERT INTO meshwork.job_states AS s (
             id, has_key, is_message, stamp, inherits, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started,
             attempts, expires_by, expires_ms, unique_of, unique_key, serial_key, waits_for, awaited, limit_key, cause, finished_ms, started_ms,
-            named_by, named_run
+            named_by, named_run, limit_costs
         )
         SELECT u.id, u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, first_stamp + u.ordinality, u.inherits,
             coalesce(
@@ -103,8 +103,9 @@ BEGIN
             CASE WHEN u.expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN u.expires_after_ms IS NOT NULL THEN {MONOTONIC_CLOCK} END,
             coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
             CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
-            u.awaited IS NOT NULL, u.limit_key, CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END,
-            CASE WHEN mine.is_claimed THEN me.unix_ms END, u.named_by, u.named_run
+            u.awaited IS NOT NULL, CASE WHEN u.limit_costs IS NULL THEN u.limit_key ELSE '' END,
+            CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END,
+            CASE WHEN mine.is_claimed THEN me.unix_ms END, u.named_by, u.named_run, u.limit_costs::jsonb
         FROM u,
             LATERAL (SELECT u.serial_key IS NOT NULL AND it.are_in_front[u.ordinality] IS NOT TRUE AS is_behind) serial,
             LATERAL (

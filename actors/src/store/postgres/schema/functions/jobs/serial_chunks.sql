@@ -24,7 +24,7 @@ BEGIN
     jobs := '{}';
     are_all := true;
     FOR next IN
-        SELECT s.limit_key, s.queue, s.handler, j.* FROM ONLY meshwork.job_states s CROSS JOIN LATERAL (
+        SELECT s.limit_key, s.limit_costs, s.queue, s.handler, j.* FROM ONLY meshwork.job_states s CROSS JOIN LATERAL (
             SELECT meshwork.whole(s, j, me.steady_ms), octet_length(j.arguments) AS bytes, s.handler <> 0 AND s.due_by < {BLOCKED}
                 AND s.due_ms <= CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END
                 AND (timer IS NULL OR ARRAY[meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq] < timer
@@ -40,7 +40,8 @@ BEGIN
         EXIT WHEN NOT next.is_due OR bytes > {CHUNK_BYTES_MAX} OR cardinality(jobs) = most;
         IF me.limit_scopes > 0 THEN
             EXIT WHEN EXISTS (
-                SELECT FROM meshwork.names_of(me.limit_scopes, next.limit_key, of_tenant, next.queue, next.handler) v, meshwork.gate_of(v.scope, v.name)
+                SELECT FROM meshwork.names_of(me.limit_scopes, next.limit_key, next.limit_costs, of_tenant, next.queue, next.handler) v,
+                    meshwork.gate_of(v.scope, v.name)
             );
         END IF;
         jobs := array_append(jobs, next.whole);

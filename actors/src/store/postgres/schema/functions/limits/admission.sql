@@ -101,35 +101,57 @@ BEGIN
     gating.closed_queues := ARRAY(SELECT substr(r.key, 3) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '2 %' AND r.value = '0');
 END $$;
 
--- The outcome of `admit_in_order`. `rooms` has an entry per gate.
+-- The outcome of `admit_in_order`. `rooms` and `tokens` have an entry per gate. `rejected` maps the ids of the jobs that a
+-- limit key has kept out to that key.
 CREATE TYPE meshwork.admission AS (
-    kept meshwork.candidate[], rejected uuid[], rooms integer[], drawn meshwork.backlog[], contested text[], rivals text[]
+    kept meshwork.candidate[], rejected jsonb, rooms integer[], tokens bigint[], savings meshwork.saving[], drawn meshwork.backlog[],
+    contested text[], rivals text[]
 );
 
--- Goes through the jobs `chosen`, and keeps each whose gates all have room that no earlier rival needs. `rejected` has the
--- jobs that their key has kept out.
+-- Returns the position of the limit key at which a job has to wait, or null. Of several, it is the one that is likely to open
+-- last. `nths` are the positions of the job's gates, and `needs` the tokens that it needs at each.
+CREATE OR REPLACE FUNCTION meshwork.refusing_key(gates meshwork.gate[], rooms integer[], tokens bigint[], nths integer[], needs bigint[])
+RETURNS integer LANGUAGE sql IMMUTABLE AS $$
+    SELECT n.nth FROM unnest(nths, needs) n(nth, need)
+    WHERE (gates[n.nth]).scope = 0 AND (rooms[n.nth] = 0 OR tokens[n.nth] < n.need)
+    ORDER BY ((gates[n.nth]).concurrency = 0) IS TRUE DESC, rooms[n.nth] = 0 AND (tokens[n.nth] = 0) IS NOT TRUE DESC,
+        (n.need - tokens[n.nth]) * (gates[n.nth]).interval_us DESC
+    LIMIT 1
+$$;
+
+-- Goes through the jobs `chosen`, and keeps each whose gates all have room that no earlier rival or saving needs.
 CREATE OR REPLACE FUNCTION meshwork.admit_in_order(
-    scopes integer, chosen meshwork.candidate[], labels text[], rooms integer[], rivals meshwork.rival[], OUT result meshwork.admission
+    scopes integer, chosen meshwork.candidate[], gates meshwork.gate[], labels text[], rooms integer[], tokens bigint[],
+    savings meshwork.saving[], rivals meshwork.rival[], OUT result meshwork.admission
 ) LANGUAGE plpgsql AS $$
 DECLARE
     job record;
     nth integer;
     is_admitted boolean;
     earlier text[];
+    needs bigint[];
+    waits_at text;
+    rejected text[];
 BEGIN
     result.kept := '{}';
     FOR job IN
-        SELECT c.ordinality::integer AS nth, s.id, s.limit_key, s.handler, s.due_by = {PARKED} AS is_offered,
-            ARRAY[-s.priority::bigint, s.due_ms, s.seq] AS place,
-            array_position(labels, '0 ' || s.limit_key COLLATE "default") AS key_gate, array_remove(ARRAY(
-                SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default")
-                FROM meshwork.names_of(scopes, s.limit_key, s.tenant, s.queue, s.handler) v
-            ), NULL) AS gates
-        FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place ORDER BY c.ordinality
+        SELECT c.ordinality::integer AS nth, s.id, s.limit_key, s.limit_costs IS NOT NULL AS has_costs, s.handler,
+            s.due_by = {PARKED} AS is_offered, ARRAY[-s.priority::bigint, s.due_ms, s.seq] AS place, g.*
+        FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place CROSS JOIN LATERAL (
+            SELECT coalesce(array_agg(n.nth), '{}') AS gates, array_agg(v.cost) AS costs, min(n.nth) FILTER (WHERE v.scope = 0) AS key_gate
+            FROM meshwork.names_of(scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
+                LATERAL (SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default") AS nth) n
+            WHERE n.nth IS NOT NULL
+        ) g ORDER BY c.ordinality
     LOOP
         is_admitted := true;
-        FOREACH nth IN ARRAY job.gates LOOP
-            is_admitted := is_admitted AND rooms[nth] > 0;
+        FOR i IN 1..cardinality(job.gates) LOOP
+            nth := job.gates[i];
+            needs[i] := least(job.costs[i], (gates[nth]).burst);
+            IF savings <> '{}' AND tokens[nth] IS NOT NULL THEN
+                needs[i] := needs[i] + meshwork.saved_before(savings, (gates[nth]).name, job.place);
+            END IF;
+            is_admitted := is_admitted AND rooms[nth] > 0 AND (tokens[nth] < needs[i]) IS NOT TRUE;
         END LOOP;
         FOREACH nth IN ARRAY job.gates LOOP
             EXIT WHEN NOT is_admitted OR rivals = '{}';
@@ -140,19 +162,33 @@ BEGIN
             result.contested := result.contested || labels[nth];
             result.rivals := result.rivals || earlier;
         END LOOP;
+        waits_at := NULL;
         IF is_admitted THEN
             result.kept := result.kept || chosen[job.nth];
-            FOREACH nth IN ARRAY job.gates LOOP
-                rooms[nth] := rooms[nth] - 1;
+            FOR i IN 1..cardinality(job.gates) LOOP
+                nth := job.gates[i];
+                tokens[nth] := int8larger(tokens[nth] - job.costs[i], 0);
+                rooms[nth] := least(rooms[nth] - 1, tokens[nth]);
             END LOOP;
-            IF job.is_offered THEN
-                result.drawn := result.drawn || ROW(job.limit_key, job.handler)::meshwork.backlog;
-            END IF;
+        ELSIF job.has_costs OR savings <> '{}' THEN
+            waits_at := (gates[meshwork.refusing_key(gates, rooms, tokens, job.gates, needs)]).name;
         ELSIF rooms[job.key_gate] = 0 THEN
-            result.rejected := result.rejected || job.id;
+            waits_at := job.limit_key;
+        END IF;
+        IF waits_at IS NOT NULL THEN
+            rejected := rejected || ARRAY[job.id::text, waits_at];
+        END IF;
+        IF is_admitted AND job.is_offered THEN
+            result.drawn := result.drawn || ROW(job.limit_key, job.handler)::meshwork.backlog;
+        END IF;
+        IF savings <> '{}' THEN
+            savings := ARRAY(SELECT v FROM unnest(savings) v WHERE v.place[3] <> job.place[3] OR v.key = waits_at);
         END IF;
     END LOOP;
+    result.rejected := jsonb_object(rejected);
     result.rooms := rooms;
+    result.tokens := tokens;
+    result.savings := savings;
 END $$;
 
 -- Puts the jobs that hold a scarce permit first, so that they are the ones that the claim starts.
@@ -162,7 +198,7 @@ BEGIN
     RETURN ARRAY(
         SELECT chosen[c.ordinality] FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place
         ORDER BY NOT EXISTS (
-            SELECT FROM meshwork.names_of(scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+            SELECT FROM meshwork.names_of(scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
             WHERE v.scope || ' ' || v.name = ANY (scarce) OFFSET 0
         ), c.ordinality
     );
@@ -178,36 +214,43 @@ DECLARE
     labels text[];
     demands integer[];
     rooms integer[];
+    tokens bigint[];
     has_offered boolean;
+    has_costs boolean;
     rivals meshwork.rival[] := '{}';
     admission meshwork.admission;
 BEGIN
-    SELECT array_agg(g), array_agg(g.label), array_agg(d.jobs), bool_or(d.has_offered)
-    INTO gates, labels, demands, has_offered FROM (
-        SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered FROM (
-            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS jobs, bool_or(s.due_by = {PARKED}) AS has_offered
+    SELECT array_agg(g), array_agg(g.label), array_agg(d.jobs), bool_or(d.has_offered), bool_or(d.has_costs)
+    INTO gates, labels, demands, has_offered, has_costs FROM (
+        SELECT v.scope, v.name, sum(s.jobs) AS jobs, bool_or(s.has_offered) AS has_offered, bool_or(s.limit_costs IS NOT NULL) AS has_costs FROM (
+            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler, count(*)::integer AS jobs, bool_or(s.due_by = {PARKED}) AS has_offered
             FROM unnest(chosen) c JOIN ONLY meshwork.job_states s ON s.ctid = c.place
-            WHERE s.limit_key IS NOT NULL OR me.limit_scopes & {KEYLESS_LIMITS} > 0 GROUP BY 1, 2, 3, 4
-        ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+            WHERE s.limit_key IS NOT NULL OR me.limit_scopes & {KEYLESS_LIMITS} > 0 GROUP BY 1, 2, 3, 4, 5
+        ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
     ) d, meshwork.gate_of(d.scope, d.name) g;
     IF gates IS NULL THEN
         RETURN;
     END IF;
     gating := meshwork.lock_gates(me, gating, gates);
-    rooms := ARRAY(SELECT (gating.rooms ->> label)::integer FROM unnest(labels) label);
+    SELECT array_agg((gating.rooms ->> label)::integer), array_agg((gating.tokens ->> label)::bigint) INTO rooms, tokens FROM unnest(labels) label;
+    has_costs := has_costs OR gating.savings <> '{}';
     IF gating.yielding IS NOT NULL AND {RIVALS_MAX} >= ANY (rooms) THEN
         rivals := meshwork.find_rivals(gating, gates, rooms);
     END IF;
-    admission.rooms := ARRAY(SELECT u.room - u.demand FROM unnest(rooms, demands) u(room, demand));
-    IF 0 >= ANY (admission.rooms) OR has_offered OR rivals <> '{}' THEN
-        admission := meshwork.admit_in_order(me.limit_scopes, chosen, labels, rooms, rivals);
+    SELECT array_agg(u.room - u.demand), array_agg(u.free - u.demand) INTO admission.rooms, admission.tokens
+    FROM unnest(rooms, tokens, demands) u(room, free, demand);
+    IF 0 >= ANY (admission.rooms) OR has_offered OR has_costs OR rivals <> '{}' THEN
+        admission := meshwork.admit_in_order(me.limit_scopes, chosen, gates, labels, rooms, tokens, gating.savings, rivals);
     END IF;
-    gating.rooms := gating.rooms || (SELECT jsonb_object_agg(u.label, u.room) FROM unnest(labels, admission.rooms) u(label, room));
+    SELECT gating.rooms || jsonb_object_agg(u.label, u.room), gating.tokens || jsonb_strip_nulls(jsonb_object_agg(u.label, u.free))
+    INTO gating.rooms, gating.tokens FROM unnest(labels, admission.rooms, admission.tokens) u(label, room, free);
     IF admission.kept IS NULL THEN
         RETURN;
     END IF;
 
+    gating.savings := admission.savings;
+    gating.has_costs := gating.has_costs OR has_costs;
     gating.drawn := gating.drawn || admission.drawn;
     gating.contested := gating.contested || admission.contested;
     gating.rivals := gating.rivals || admission.rivals;
@@ -263,7 +306,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.held_gates(me meshwork.caller, stamps int8range) RETURNS meshwork.gate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT DISTINCT g FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v,
+        SELECT DISTINCT g FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
             meshwork.gate_of(v.scope, v.name) g
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps
     );
@@ -283,7 +326,7 @@ BEGIN
             FROM json_to_recordset(new_jobs) u(jobs integer, claim boolean, limit_key text, tenant text, queue text, handler text)
             GROUP BY 1, 2, 3, 4
         ) u, LATERAL (
-            SELECT * FROM meshwork.names_of(me.limit_scopes & ~{HANDLER_LIMITS}, u.limit_key, u.tenant, u.queue, NULL)
+            SELECT scope, name FROM meshwork.names_of(me.limit_scopes & ~{HANDLER_LIMITS}, u.limit_key, NULL, u.tenant, u.queue, NULL)
             UNION ALL SELECT 3, u.handler WHERE me.limit_scopes & {HANDLER_LIMITS} > 0
         ) v GROUP BY 1, 2
     ) d, meshwork.gate_of(d.scope, d.name) g, LATERAL (SELECT least(g.concurrency, g.burst) AS size) c, LATERAL (
@@ -309,7 +352,7 @@ BEGIN
     -- The measurement has counted the new claims, and so do the needs.
     WITH places AS MATERIALIZED (
         SELECT s.id, v.scope || ' ' || v.name COLLATE "default" AS label
-        FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.tenant, s.queue, s.handler) v
+        FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps AND (s.stamp - first_stamp IN (SELECT unnest(it.made))) IS TRUE
     ),
     closed AS MATERIALIZED (

@@ -16,7 +16,7 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- The planner inlines this function and the next three.
+-- The planner inlines this function and the next four.
 CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
     SELECT of_scope::text || ' ' || name, of_scope, name, CASE WHEN p.is_paused THEN 0 ELSE l.concurrency END,
         (l.per_ms * 1000 + l.rate - 1) / l.rate, coalesce(l.burst, l.rate)
@@ -26,46 +26,68 @@ CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS
     WHERE p.is_paused OR l.concurrency IS NOT NULL OR l.rate IS NOT NULL
 $$;
 
--- Returns a job's names in the scopes whose bits are set in `scopes`.
-CREATE OR REPLACE FUNCTION meshwork.names_of(scopes integer, limit_key text, tenant text, queue text, lane integer)
-RETURNS TABLE (scope integer, name text) LANGUAGE sql STABLE AS $$
-    SELECT 0, limit_key WHERE scopes & {KEY_LIMITS} > 0 AND limit_key IS NOT NULL
-    UNION ALL SELECT 1, tenant WHERE scopes & {TENANT_LIMITS} > 0
-    UNION ALL SELECT 2, coalesce(queue, 'default') WHERE scopes & {QUEUE_LIMITS} > 0
-    UNION ALL SELECT 3, h.name FROM meshwork.handlers h WHERE scopes & {HANDLER_LIMITS} > 0 AND h.seq = lane
+-- Returns a job's limit keys with their costs. The `LIMIT` is an estimate for the planner.
+CREATE OR REPLACE FUNCTION meshwork.keys_of(limit_key text, costs jsonb) RETURNS TABLE (key text, cost integer) LANGUAGE sql STABLE AS $$
+    SELECT limit_key, 1 WHERE limit_key IS NOT NULL AND costs IS NULL
+    UNION ALL (SELECT c.key, c.value::integer FROM jsonb_each(costs) c WHERE costs IS NOT NULL LIMIT {LIMIT_KEYS_MAX})
 $$;
 
--- Returns the labels of all gates that a job may have.
+-- Returns a job's names in the scopes whose bits are set in `scopes`, each with the tokens that a start takes there.
+CREATE OR REPLACE FUNCTION meshwork.names_of(scopes integer, limit_key text, costs jsonb, tenant text, queue text, lane integer)
+RETURNS TABLE (scope integer, name text, cost integer) LANGUAGE sql STABLE AS $$
+    SELECT 0, k.key, k.cost FROM meshwork.keys_of(limit_key, costs) k WHERE scopes & {KEY_LIMITS} > 0
+    UNION ALL SELECT 1, tenant, 1 WHERE scopes & {TENANT_LIMITS} > 0
+    UNION ALL SELECT 2, coalesce(queue, 'default'), 1 WHERE scopes & {QUEUE_LIMITS} > 0
+    UNION ALL SELECT 3, h.name, 1 FROM meshwork.handlers h WHERE scopes & {HANDLER_LIMITS} > 0 AND h.seq = lane
+$$;
+
+-- Returns the labels of all gates that a job without costs may have.
 CREATE OR REPLACE FUNCTION meshwork.labels_of(limit_key text, tenant text, queue text, handler text) RETURNS text[]
 LANGUAGE sql IMMUTABLE AS $$
     SELECT ARRAY['0 ' || limit_key, '1 ' || tenant, '2 ' || coalesce(queue, 'default'), '3 ' || handler]
 $$;
 
--- Returns how many more jobs may be claimed under a gate. `held` is the result of `count_held`, which a key does not
+-- Maps the limit keys of claimed and running jobs with costs to their [jobs, tokens of unstarted jobs].
+CREATE OR REPLACE FUNCTION meshwork.count_costs(pending int8range) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (
+        SELECT jsonb_object_agg(u.key, ARRAY[u.jobs, coalesce(u.unstarted, 0)]) FROM (
+            SELECT c.key, count(*) AS jobs,
+                sum(c.value::integer) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
+            FROM ONLY meshwork.job_states s, jsonb_each(s.limit_costs) c WHERE {HOLDS_PERMIT('')} GROUP BY 1
+        ) u
+    );
+END $$;
+
+-- Returns how many more jobs of cost 1 may be claimed under a gate. `held` is the result of `count_held`, which a key does not
 -- need. Starts with a stamp in `pending` are not debited yet, so they count as unstarted. A flow that resumes never does.
 --
 -- If the rate is what ends the room, `token_ms` is the time of the next token after that. `wake_ms` may be up to 25 ms
 -- later, so that the tokens of a high rate are claimed in batches. For a paused gate, `wake_ms` is the end of the pause.
+--
+-- `unstarted` counts reserved tokens, and `tokens` the free ones. Their number is 0 at the time `empty_us`.
 CREATE OR REPLACE FUNCTION meshwork.measure(g meshwork.gate, held jsonb, pending int8range, now_ms bigint)
-RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, wake_ms bigint) LANGUAGE sql STABLE AS $$
+RETURNS TABLE (room bigint, is_full boolean, unstarted bigint, token_ms bigint, wake_ms bigint, tokens bigint, empty_us bigint)
+LANGUAGE sql STABLE AS $$
     SELECT r.room, u.jobs >= g.concurrency, u.unstarted,
         CASE WHEN t.wait_us > 0 THEN now_ms + (t.wait_us + 999) / 1000 END,
         CASE WHEN g.concurrency = 0 THEN nullif(meshwork.pause_end(g.scope, g.name), {UNTIL_RESUMED}) WHEN t.wait_us > 0 THEN
             now_ms + (t.wait_us + greatest(least(g.burst / 2, {TOKEN_BATCH_US} / g.interval_us) - 1, 0) * g.interval_us + 999) / 1000
-        END
-    FROM (
-        SELECT count(*) + coalesce((held -> g.label ->> 0)::bigint, 0) AS jobs,
+        END,
+        f.tokens, now_ms * 1000 + u.debt_us + (u.unstarted - g.burst) * g.interval_us
+    FROM (SELECT CASE WHEN g.scope = 0 THEN {HELD_COSTS(pending)} -> g.name ELSE held -> g.label END AS counts OFFSET 0) others,
+    LATERAL (
+        SELECT count(*) + coalesce((others.counts ->> 0)::bigint, 0) AS jobs,
             count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES})
-                + coalesce((held -> g.label ->> 1)::bigint, 0) AS unstarted,
+                + coalesce((others.counts ->> 1)::bigint, 0) AS unstarted,
             CASE WHEN g.interval_us IS NOT NULL THEN greatest((
                 SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
                 WHERE b.scope = g.scope AND b.name = g.name AND b.interval_us = g.interval_us
             ), 0) END AS debt_us
-        FROM ONLY meshwork.job_states s WHERE g.scope = 0 AND s.limit_key = g.name AND s.state + 0 = {CLAIMED}
+        FROM ONLY meshwork.job_states s WHERE g.scope = 0 AND {HOLDS_PERMIT(g.name)}
     ) u,
-    LATERAL (SELECT greatest(least(
-        g.concurrency - u.jobs, g.burst - (u.debt_us + g.interval_us - 1) / g.interval_us - u.unstarted
-    ), 0) AS room) r,
+    LATERAL (SELECT int8larger(g.burst - (u.debt_us + g.interval_us - 1) / g.interval_us - u.unstarted, 0) AS tokens) f,
+    LATERAL (SELECT greatest(least(g.concurrency - u.jobs, f.tokens), 0) AS room) r,
     LATERAL (SELECT u.debt_us + (u.unstarted + r.room + 1 - g.burst) * g.interval_us AS wait_us) t
 $$;
 
@@ -78,7 +100,7 @@ BEGIN
                 SELECT s.tenant, s.queue, s.handler, count(*) AS jobs,
                     count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
                 FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} GROUP BY 1, 2, 3
-            ) s, meshwork.names_of(scopes, NULL, s.tenant, s.queue, s.handler) v
+            ) s, meshwork.names_of(scopes, NULL, NULL, s.tenant, s.queue, s.handler) v
             GROUP BY 1, 2
         ) u
     );
@@ -86,6 +108,16 @@ END $$;
 
 -- The parked jobs of one limit key in one lane.
 CREATE TYPE meshwork.backlog AS (key text COLLATE "C", lane integer);
+
+-- The tokens that a limit key keeps for the next job of a lane, whose `place` is [-priority, due_ms, seq]. Later jobs
+-- cannot use them. `gates::savings` in `meshwork-protocol` is the specification.
+CREATE TYPE meshwork.saving AS (key text COLLATE "C", lane integer, tokens bigint, until_ms bigint, place bigint[]);
+
+-- Adds up the tokens that a key saves for jobs before `place`.
+CREATE OR REPLACE FUNCTION meshwork.saved_before(savings meshwork.saving[], key text, place bigint[])
+RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT coalesce(sum(v.tokens), 0) FROM unnest(savings) v WHERE v.key = $2 AND v.place < $3
+$$;
 
 -- What a claim knows about gates.
 CREATE TYPE meshwork.gating AS (
@@ -126,7 +158,14 @@ CREATE TYPE meshwork.gating AS (
     contested text[],
     rivals text[],
     -- The labels of the gates that held flows have passed.
-    resumed text[]
+    resumed text[],
+    -- Maps the labels of locked keys with a rate to the `tokens` that are left, and to the `empty_us` of `measure`.
+    tokens jsonb,
+    empty_us jsonb,
+    -- The savings of those keys.
+    savings meshwork.saving[],
+    -- Whether the claim has taken or parked a job for which costs or savings mattered.
+    has_costs boolean
 );
 
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
@@ -134,7 +173,8 @@ LANGUAGE sql IMMUTABLE AS $$
     SELECT ROW(
         pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'key_rounds', '{}'),
         (memory -> 'is_tight' = 'true') IS TRUE,
-        '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}'
+        '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}',
+        '{}', '{}', '{}', false
     )::meshwork.gating
 $$;
 
@@ -180,8 +220,16 @@ BEGIN
     SELECT gating.rooms || jsonb_object_agg(g.label, CASE WHEN meshwork.lock_of(g) = ANY (busy) THEN 0 ELSE m.room END),
         gating.locked || jsonb_object_agg(g.label, true),
         gating.wakes || coalesce(jsonb_object_agg(g.label, m.wake_ms) FILTER (WHERE g.scope > 0), '{}'),
-        least(gating.retry_ms, CASE WHEN busy <> '{}' THEN now_ms + 5 END)
-    INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms
+        least(gating.retry_ms, CASE WHEN busy <> '{}' THEN now_ms + 5 END),
+        gating.tokens || coalesce(jsonb_object_agg(g.label, m.tokens) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
+        gating.empty_us || coalesce(jsonb_object_agg(g.label, m.empty_us) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
+        gating.savings || ARRAY(
+            SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for)::meshwork.saving
+            FROM unnest(gates) k CROSS JOIN LATERAL (
+                SELECT * FROM meshwork.limit_wakes w WHERE w.key = k.name AND w.saved_until_ms > now_ms OFFSET 0
+            ) w WHERE k.scope = 0 AND k.interval_us IS NOT NULL ORDER BY w.key, w.lane, w.seq DESC
+        )
+    INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms, gating.tokens, gating.empty_us, gating.savings
     FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, now_ms) m;
 END $$;
 
@@ -208,7 +256,7 @@ BEGIN
     ));
 END $$;
 
--- Takes a token for each job that the caller has started with a stamp in `stamps`, except for flows that resume and the
+-- Takes the tokens of each job that the caller has started with a stamp in `stamps`, except for flows that resume and the
 -- jobs in `debited`. Then deletes more full buckets than it can have added.
 CREATE OR REPLACE FUNCTION meshwork.debit(me meshwork.caller, stamps int8range, debited uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -217,12 +265,12 @@ DECLARE
 BEGIN
     INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
     SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
-        SELECT v.scope, v.name, sum(s.starts) AS starts FROM (
-            SELECT s.limit_key, s.tenant, s.queue, s.handler, count(*)::integer AS starts FROM ONLY meshwork.job_states s
+        SELECT v.scope, v.name, sum(s.starts * v.cost)::bigint AS starts FROM (
+            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler, count(*) AS starts FROM ONLY meshwork.job_states s
             WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
                 AND NOT {RESUMES}
-            GROUP BY 1, 2, 3, 4
-        ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
+            GROUP BY 1, 2, 3, 4, 5
+        ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
     ) n, meshwork.gate_of(n.scope, n.name) g
     WHERE g.interval_us IS NOT NULL ORDER BY g.scope, g.name
@@ -240,10 +288,10 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.refund(me meshwork.caller, released jsonb, done bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     WITH undone AS MATERIALIZED (
-        SELECT v.scope, v.name, count(*) AS starts, greatest(me.steady_ms - min(s.due_ms + u.due_for_ms), 0) AS held_ms
+        SELECT v.scope, v.name, sum(v.cost) AS starts, greatest(me.steady_ms - min(s.due_ms + u.due_for_ms), 0) AS held_ms
         FROM ROWS FROM (jsonb_to_recordset(released) AS (id uuid, due_for_ms bigint)) WITH ORDINALITY u
         JOIN ONLY meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
-        CROSS JOIN meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.tenant, s.queue, s.handler) v
+        CROSS JOIN meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         WHERE u.ordinality = ANY (done) AND u.due_for_ms IS NOT NULL AND NOT {RESUMES} GROUP BY 1, 2
     ),
     -- Parked jobs would otherwise wait for the token that was next.
@@ -269,7 +317,8 @@ DECLARE
 BEGIN
     UPDATE ONLY meshwork.job_states s SET {RELEASE}
     WHERE s.state = {CLAIMED} AND s.started IS NULL AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s)) AND EXISTS (
-        SELECT FROM meshwork.names_of(1 << of_scope, s.limit_key, s.tenant, s.queue, s.handler) v, meshwork.gate_of(v.scope, v.name)
+        SELECT FROM meshwork.names_of(1 << of_scope, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
+            meshwork.gate_of(v.scope, v.name)
         WHERE v.name = pattern OR starts_with(v.name, prefix) OFFSET 0
     );
     UPDATE meshwork.limit_buckets b SET (interval_us, full_us) = (

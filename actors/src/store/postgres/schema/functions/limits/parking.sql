@@ -4,6 +4,8 @@
 -- error to keep. Unparking makes it queued, and it is then *offered*: it keeps the 9 until it is
 -- claimed, so that later claims do not unpark further jobs for the same room.
 --
+-- A job with several limit keys is parked at one that has refused it, which `limit_key` then names.
+--
 -- Invariant: a transaction that parks jobs adds a row for their backlog to `limit_wakes`, and one
 -- that deletes such a row adds another if it sees parked jobs. Rows are never updated and need not
 -- be unique, so nobody waits for them, not even for an application's open transaction.
@@ -84,38 +86,51 @@ BEGIN
     RETURN set_config(setting, '-1 ' || backlog, true) IS NOT NULL;
 END $$;
 
--- Parks the locked jobs `rejected`, and those behind them in their ranges whose keys have no room either. The more the
--- claim has parked, the further it looks. The jobs in `admitted` are about to be claimed.
-CREATE OR REPLACE FUNCTION meshwork.park(me meshwork.caller, INOUT gating meshwork.gating, rejected uuid[], admitted uuid[])
+-- Parks the locked jobs `rejected` (see `admission`), and those behind them in their ranges whose keys have no room
+-- either. The more the claim has parked, the further it looks. The jobs in `admitted` are about to be claimed.
+CREATE OR REPLACE FUNCTION meshwork.park(me meshwork.caller, INOUT gating meshwork.gating, rejected jsonb, admitted uuid[])
 LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     WITH firsts AS MATERIALIZED (
         SELECT f.*, least(64 + 4 * gating.moved, 1024) / count(*) OVER () AS look FROM (
             SELECT DISTINCT ON (s.handler, s.tenant) s.handler, s.priority, s.tenant, s.due_ms, s.seq
-            FROM ONLY meshwork.job_states s WHERE s.id = ANY (rejected) ORDER BY s.handler, s.tenant, s.due_ms, s.seq
+            FROM ONLY meshwork.job_states s WHERE s.id = ANY (ARRAY(SELECT jsonb_object_keys(rejected)::uuid))
+            ORDER BY s.handler, s.tenant, s.due_ms, s.seq
         ) f
     ),
     keys AS MATERIALIZED (
-        SELECT s.limit_key AS key, array_agg(s.id) AS ids FROM firsts f CROSS JOIN LATERAL (
-            SELECT s.id, s.limit_key FROM ONLY meshwork.job_states s
+        SELECT k.key, array_agg(s.id) AS ids, array_agg(k.cost) AS costs FROM firsts f CROSS JOIN LATERAL (
+            SELECT s.id, s.limit_key, s.limit_costs FROM ONLY meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = f.handler AND s.priority = f.priority AND s.tenant = f.tenant
                 AND (s.due_ms, s.seq) > (f.due_ms, f.seq) ORDER BY s.due_ms, s.seq LIMIT f.look
-        ) s WHERE s.limit_key IS NOT NULL GROUP BY 1
+        ) s, meshwork.keys_of(s.limit_key, s.limit_costs) k GROUP BY 1
+    ),
+    places AS MATERIALIZED (
+        SELECT DISTINCT ON (p.id) p.id, p.key FROM (
+            SELECT r.key::uuid, r.value, 0 FROM jsonb_each_text(rejected) r
+            UNION ALL SELECT u.id, k.key, 1 + k.room FROM (
+                SELECT k.*, (gating.tokens ->> ('0 ' || k.key))::bigint AS tokens, coalesce((gating.rooms ->> ('0 ' || k.key))::bigint, (
+                    SELECT m.room FROM meshwork.gate_of(0, k.key) g, meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
+                )) AS room FROM keys k OFFSET 0
+            ) k, unnest(k.ids, k.costs) u(id, cost)
+            WHERE (k.room = 0 OR k.tokens < u.cost) AND u.id NOT IN (SELECT unnest(admitted))
+        ) p(id, key, rank) ORDER BY p.id, p.rank, p.key
     ),
     free AS MATERIALIZED (
-        SELECT s.id FROM ONLY meshwork.job_states s WHERE s.state + 0 = {QUEUED} AND s.id = ANY (rejected || ARRAY(
-            SELECT unnest(k.ids) FROM keys k WHERE coalesce((gating.rooms ->> ('0 ' || k.key))::bigint, (
-                SELECT m.room FROM meshwork.gate_of(0, k.key) g, meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
-            )) = 0
-            EXCEPT SELECT unnest(admitted)
-        )) FOR NO KEY UPDATE SKIP LOCKED
+        SELECT s.*, p.key FROM places p CROSS JOIN LATERAL (
+            SELECT s.id, s.handler, s.limit_costs IS NOT NULL AS has_costs, CASE WHEN s.due_by = {PARKED} THEN s.limit_key END AS offered_by
+            FROM ONLY meshwork.job_states s WHERE s.id = p.id AND s.state + 0 = {QUEUED} FOR NO KEY UPDATE SKIP LOCKED
+        ) s
     ),
     parked AS (
-        UPDATE ONLY meshwork.job_states s SET state = CASE WHEN s.error IS NULL THEN {SCHEDULED} ELSE {FAILED} END, due_by = {PARKED}
-        WHERE s.id = ANY (ARRAY(SELECT id FROM free)) RETURNING s.limit_key, s.handler
+        UPDATE ONLY meshwork.job_states s
+        SET state = CASE WHEN s.error IS NULL THEN {SCHEDULED} ELSE {FAILED} END, due_by = {PARKED}, limit_key = f.key
+        FROM free f WHERE s.id = ANY (ARRAY[f.id])
     )
-    SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(p.limit_key, p.handler)::meshwork.backlog)
-    INTO gating.moved, gating.grown FROM parked p;
+    SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(f.key, f.handler)::meshwork.backlog),
+        gating.drawn || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE f.offered_by <> f.key),
+        gating.has_costs OR bool_or(f.has_costs) IS TRUE
+    INTO gating.moved, gating.grown, gating.drawn, gating.has_costs FROM free f;
 END $$;
 
 -- Finds the backlogs in `lanes` whose key may have room: those whose time has come, and those that were added or last
@@ -135,9 +150,7 @@ BEGIN
         SELECT *, row_number() OVER () AS nth FROM (
             SELECT w.key, w.lane FROM meshwork.limit_wakes w
             WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
-                AND (w.full_at IS NULL OR NOT EXISTS (
-                    SELECT FROM ONLY meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
-                ))
+                AND (w.full_at IS NULL OR NOT ({IS_STILL_FULL}))
             ORDER BY w.check_ms LIMIT budget
         ) due
         UNION ALL SELECT *, row_number() OVER () FROM (
@@ -193,6 +206,9 @@ $$;
 -- begins with the tenant whose turn it is, and passes over up to 256 jobs of a backlog that the claim could not take for
 -- another reason. Jobs whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
 -- Those of a paused tenant leave the backlog, or they could fill its first 256 places until the pause ends.
+--
+-- A turn ends at the first job that lacks tokens, and a tenant that gets no job keeps its turn. If the first job of a turn
+-- lacks tokens or costs several, the key saves them for it.
 CREATE OR REPLACE FUNCTION meshwork.unpark(
     me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
 ) LANGUAGE plpgsql AS $$
@@ -207,6 +223,12 @@ BEGIN
             meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
         WHERE m.room > 0
     ));
+    IF gating.savings <> '{}' THEN
+        gating.savings := ARRAY(
+            SELECT v FROM unnest(gating.savings) v
+            WHERE ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served) OR gating.rooms -> ('0 ' || v.key) = '0'
+        );
+    END IF;
     -- A key without room may gain some later in this claim. Its backlogs have no offered job then, and must not rest.
     gating.drawn := gating.drawn || ARRAY(SELECT b FROM unnest(gating.served) b WHERE coalesce(gating.rooms -> ('0 ' || b.key), '0') = '0');
     IF me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}) > 0 THEN
@@ -215,13 +237,14 @@ BEGIN
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
                     SELECT DISTINCT s.tenant, s.queue
                     FROM meshwork.next_turn(b, gating.key_rounds) t, meshwork.in_turn(b, t.level, t.served, 257) s
-                ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, s.tenant, s.queue, NULL) v
+                ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
     END IF;
     FOR r IN
         WITH b AS MATERIALIZED (
-            SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler, n.jobs, t.*
+            SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler, n.jobs, t.*,
+                g.burst, g.interval_us, (gating.tokens ->> g.label)::bigint AS tokens, (gating.empty_us ->> g.label)::bigint AS empty_us
             FROM unnest(gating.served) b LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
             CROSS JOIN LATERAL (
                 SELECT CASE WHEN g.label IS NULL THEN share
@@ -230,14 +253,17 @@ BEGIN
             ) n
             CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds) t WHERE n.jobs > 0
         ),
-        firsts AS MATERIALIZED (
-            SELECT s.*, b.is_gated AND NOT s.is_paused AS is_gated FROM b CROSS JOIN LATERAL (
+        turns AS MATERIALIZED (
+            SELECT s.*, b.key, b.is_gated AND NOT s.is_paused AS is_gated, s.is_paused OR (s.total > b.tokens) IS NOT TRUE AS fits,
+                greatest((b.empty_us + s.total * b.interval_us + 999) / 1000, me.steady_ms + 1) AS ready_ms, b.tokens IS NOT NULL AS has_rate
+            FROM b CROSS JOIN LATERAL (
                 WITH ahead AS MATERIALIZED (
                     SELECT *, b.is_gated AND (
                         gating.rooms -> ('1 ' || s.tenant) = '0' OR gating.rooms -> ('2 ' || s.queue) = '0'
                     ) IS TRUE AS is_closed,
                     (me.limit_scopes & {HAS_PAUSES} > 0 AND meshwork.pause_end(1, s.tenant) > me.steady_ms) IS TRUE AS is_paused FROM (
-                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue
+                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue,
+                            s.seq, coalesce((s.limit_costs -> b.key)::integer, 1) AS cost
                         FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.jobs + 256) s
                     ) s
                     WHERE NOT b.is_gated OR (
@@ -245,10 +271,17 @@ BEGIN
                         OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR (request -> 'queues') ? s.queue
                     ) IS NOT TRUE
                 )
-                (SELECT * FROM ahead WHERE NOT (is_closed OR is_paused) UNION ALL SELECT * FROM ahead WHERE is_closed AND NOT is_paused LIMIT b.jobs)
-                UNION ALL SELECT * FROM ahead WHERE is_paused
+                -- `total` is the number of tokens that the key needs for this job and those before it.
+                SELECT s.*, least(s.cost, b.burst) AS need, row_number() OVER so_far AS nth,
+                    sum(s.cost) OVER so_far - s.cost + least(s.cost, b.burst) + max(CASE WHEN gating.savings = '{}' THEN 0
+                        ELSE meshwork.saved_before(gating.savings, b.key, ARRAY[-s.priority::bigint, s.due_ms, s.seq]) END) OVER so_far AS total
+                FROM (
+                    SELECT * FROM ahead WHERE NOT (is_closed OR is_paused) UNION ALL SELECT * FROM ahead WHERE is_closed AND NOT is_paused LIMIT b.jobs
+                ) s WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
+                UNION ALL SELECT *, NULL, NULL, NULL FROM ahead WHERE is_paused
             ) s
         ),
+        firsts AS MATERIALIZED (SELECT * FROM turns WHERE fits),
         free AS MATERIALIZED (
             SELECT s.id, f.is_gated FROM firsts f CROSS JOIN LATERAL (
                 SELECT s.id FROM ONLY meshwork.job_states s WHERE s.id = f.id AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
@@ -260,12 +293,20 @@ BEGIN
                 affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
             FROM free f WHERE s.id = ANY (ARRAY[f.id])
         )
-        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round
+        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round,
+            NULL::meshwork.saving AS saving
         FROM firsts f GROUP BY f.handler, f.priority, f.tenant
-        UNION ALL SELECT b.lane || ' ' || b.level || ' ' || b.key, NULL, NULL, NULL, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served))
-        FROM b WHERE b.level IS NOT NULL
+        UNION ALL SELECT b.lane || ' ' || b.level || ' ' || b.key, NULL, NULL, NULL, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served)), NULL
+        FROM b WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
+        UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ROW(
+            t.key, t.handler, CASE WHEN t.is_closed THEN 0 ELSE t.need END,
+            CASE WHEN t.fits THEN me.steady_ms ELSE t.ready_ms END + {WAKE_FALLBACK_MS}, ARRAY[-t.priority::bigint, t.due_ms, t.seq]
+        )::meshwork.saving FROM turns t WHERE t.nth = 1 AND t.has_rate AND (t.need > 1 OR NOT t.fits)
     LOOP
-        IF r.tenant IS NULL THEN
+        IF r.area IS NULL THEN
+            gating.savings := gating.savings || r.saving;
+            CONTINUE;
+        ELSIF r.tenant IS NULL THEN
             gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || jsonb_build_object(r.area, r.round));
             CONTINUE;
         END IF;
@@ -287,6 +328,9 @@ END $$;
 -- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until its
 -- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
 -- backlog of a paused key rests until the pause ends.
+--
+-- Nodes claim again when a saving has its tokens. They also do after a job with costs has joined or left a backlog, so that
+-- the key saves for its next job.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
@@ -296,6 +340,8 @@ BEGIN
         SELECT b.*, CASE WHEN m.is_full THEN nullif(g.concurrency, 0) END AS full_at,
             CASE WHEN p.end_ms IS NOT NULL THEN p.end_ms
                 WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
+                WHEN n.is_undecided THEN 0
+                WHEN n.ready_ms IS NOT NULL AND (gating.is_crowded OR m.unstarted = 0) THEN n.ready_ms
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
@@ -308,8 +354,10 @@ BEGIN
             CASE WHEN p.end_ms IS NOT NULL THEN nullif(p.end_ms, {UNTIL_RESUMED})
                 WHEN n.is_missed AND g.label = ANY (gating.contested) THEN now_ms + {RIVAL_CHECK_MS}
                 WHEN g.label IS NULL OR n.is_missed THEN 0
+                WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
+                WHEN n.is_undecided THEN 0
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
-            END AS wake_ms,
+            END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for,
             EXISTS (
                 SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
@@ -322,7 +370,15 @@ BEGIN
         ) b
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
-        CROSS JOIN LATERAL (SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed) n
+        LEFT JOIN LATERAL (SELECT * FROM unnest(gating.savings) v WHERE v.key = b.key AND v.lane = b.lane LIMIT 1) v ON true
+        CROSS JOIN LATERAL (
+            SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed,
+                m.room > 0 AND b.has_changed AND gating.has_costs AS is_undecided,
+                CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN least(
+                    -- The jobs for which tokens are reserved or saved may never start.
+                    v.until_ms - {WAKE_FALLBACK_MS}, CASE WHEN m.unstarted > 0 OR m.tokens >= v.tokens THEN now_ms + {WAKE_FALLBACK_MS} END
+                ) END AS ready_ms
+        ) n
         -- Another claim may just have deleted the pause, because it has ended.
         CROSS JOIN LATERAL (SELECT CASE WHEN g.concurrency = 0 THEN coalesce(meshwork.pause_end(0, b.key), 0) END AS end_ms) p
     ),
@@ -330,6 +386,7 @@ BEGIN
         SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
             SELECT count(*) = 1 AND bool_and(
                 w.rules = me.limits_version AND w.check_ms = b.check_ms AND w.full_at IS NOT DISTINCT FROM b.full_at
+                AND (w.saved_until_ms, w.saved_for) IS NOT DISTINCT FROM (b.saved_until_ms, b.saved_for)
                 AND (w.wake_ms IS NOT DISTINCT FROM b.wake_ms OR w.wake_ms BETWEEN now_ms + 1 AND b.wake_ms) IS TRUE
             ) FROM (SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane LIMIT 2) w
         ) IS NOT TRUE
@@ -342,8 +399,9 @@ BEGIN
             ) w
         ))
     )
-    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms)
-    SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms FROM changed b WHERE b.has_jobs;
+    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms, saved_tokens, saved_until_ms, saved_for)
+    SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms, b.saved_tokens, b.saved_until_ms, b.saved_for
+    FROM changed b WHERE b.has_jobs;
 END $$;
 
 -- Returns the milliseconds until a claim can get further jobs past a gate, if that is a matter of time.
@@ -361,9 +419,8 @@ BEGIN
             SELECT 0 FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version LIMIT 1
         ), (
             SELECT 0 FROM meshwork.limit_wakes w
-            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms = 0 AND w.full_at IS NOT NULL AND NOT EXISTS (
-                SELECT FROM ONLY meshwork.job_states s WHERE s.limit_key = w.key AND s.state + 0 = {CLAIMED} OFFSET w.full_at - 1
-            ) LIMIT 1
+            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms = 0 AND w.full_at IS NOT NULL AND NOT ({IS_STILL_FULL})
+            LIMIT 1
         ))) FROM unnest(lanes) l(lane)
     )) - me.steady_ms;
 END $$;

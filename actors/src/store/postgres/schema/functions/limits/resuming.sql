@@ -82,7 +82,7 @@ BEGIN
         gating.held := meshwork.count_held(me.limit_scopes, gating.pending);
     END IF;
     FOR flow IN
-        SELECT s.id, s.due_ms, s.seq, s.due_by, s.limit_key, s.queue, s.handler
+        SELECT s.id, s.due_ms, s.seq, s.due_by, s.limit_key, s.limit_costs, s.queue, s.handler
         FROM unnest(search.lanes, search.handlers) l(lane, name) CROSS JOIN LATERAL (
             SELECT * FROM meshwork.resuming_flows(l.lane) s WHERE s.priority = level AND s.tenant = of_tenant
             ORDER BY s.due_ms, s.seq LIMIT quota + {RESUMING_SKIPPED_MAX}
@@ -91,14 +91,17 @@ BEGIN
             AND (request -> 'skipped' ?| ARRAY[of_tenant, l.name || ' ' || of_tenant]) IS NOT TRUE
         ORDER BY s.due_ms, s.seq
     LOOP
-        CONTINUE WHEN refused = ARRAY[flow.limit_key, flow.queue, flow.handler::text];
+        CONTINUE WHEN refused = ARRAY[flow.limit_key, flow.limit_costs::text, flow.queue, flow.handler::text];
         -- The room of a gate that this claim has locked accounts for the jobs that it has taken since.
-        SELECT array_agg(g), bool_and(m.is_full IS NOT TRUE) AND bool_or(g.interval_us IS NOT NULL AND (m.room = 0 OR gating.rooms -> g.label = '0'))
+        SELECT array_agg(g), bool_and(m.is_full IS NOT TRUE) AND bool_or(g.interval_us IS NOT NULL AND (
+            gating.rooms -> g.label = '0' OR least(m.tokens, (gating.tokens ->> g.label)::bigint) < least(v.cost, g.burst)
+        ))
         INTO gates, is_held
-        FROM meshwork.names_of(me.limit_scopes, flow.limit_key, of_tenant, flow.queue, flow.handler) v, meshwork.gate_of(v.scope, v.name) g,
+        FROM meshwork.names_of(me.limit_scopes, flow.limit_key, flow.limit_costs, of_tenant, flow.queue, flow.handler) v,
+            meshwork.gate_of(v.scope, v.name) g,
             meshwork.measure(g, gating.held, gating.pending, me.steady_ms) m;
         IF is_held IS NOT TRUE THEN
-            refused := ARRAY[flow.limit_key, flow.queue, flow.handler::text];
+            refused := ARRAY[flow.limit_key, flow.limit_costs::text, flow.queue, flow.handler::text];
             CONTINUE;
         END IF;
         SELECT s.ctid INTO place FROM ONLY meshwork.job_states s WHERE s.id = flow.id AND ({IS_DUE_TO_RESUME}) IS TRUE FOR NO KEY UPDATE SKIP LOCKED;
@@ -109,6 +112,8 @@ BEGIN
         used := used || ARRAY(SELECT g.label FROM unnest(gates) g);
         chosen := chosen || ROW(flow.id, place, flow.due_ms, flow.seq, false, of_tenant, false)::meshwork.candidate;
         IF flow.due_by = {PARKED} THEN
+            gating.savings := ARRAY(SELECT v FROM unnest(gating.savings) v WHERE v.place[3] <> flow.seq);
+            gating.has_costs := gating.has_costs OR flow.limit_costs IS NOT NULL;
             gating.drawn := gating.drawn || ROW(flow.limit_key, flow.handler)::meshwork.backlog;
         END IF;
         EXIT WHEN cardinality(chosen) = quota;

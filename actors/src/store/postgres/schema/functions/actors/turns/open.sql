@@ -22,12 +22,14 @@ BEGIN
 END $$;
 
 -- Whether a job's queue is paused, or a mesh-wide limit applies to it.
-CREATE OR REPLACE FUNCTION meshwork.is_restricted(me meshwork.caller, limit_key text, tenant text, queue text, handler text)
+CREATE OR REPLACE FUNCTION meshwork.is_restricted(me meshwork.caller, limit_key text, costs jsonb, tenant text, queue text, handler text)
 RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     queue := coalesce(queue, 'default');
     IF me.limit_scopes > 0 THEN
-        PERFORM FROM (VALUES (0, limit_key), (1, tenant), (2, queue), (3, handler)) v(scope, name), meshwork.gate_of(v.scope, v.name)
+        PERFORM FROM (
+            SELECT 0, k.key FROM meshwork.keys_of(limit_key, costs) k UNION ALL VALUES (1, tenant), (2, queue), (3, handler)
+        ) v(scope, name), meshwork.gate_of(v.scope, v.name)
         WHERE me.limit_scopes & (1 << v.scope) > 0 LIMIT 1;
     END IF;
     RETURN FOUND OR queue = ANY (me.paused);
@@ -63,7 +65,7 @@ CREATE OR REPLACE FUNCTION meshwork.judge_first(
         WHEN timer IS NOT NULL AND NOT has_hold AND NOT meshwork.precedes_timer(s, j, me, timer[1], timer[2]) THEN 'timer'
         WHEN s.state = {CLAIMED} THEN CASE WHEN a.is_known THEN 'held' ELSE 'message' END
         WHEN NOT (claims AND a.is_accepted) OR s.handler = 0 OR s.inherits IS NOT NULL
-            OR meshwork.is_restricted(me, s.limit_key, s.tenant, s.queue, j.handler) THEN 'blocked'
+            OR meshwork.is_restricted(me, s.limit_key, s.limit_costs, s.tenant, s.queue, j.handler) THEN 'blocked'
         WHEN s.due_by & {BEHIND} = 0 THEN 'claimable' WHEN has_hold THEN 'blocked' ELSE 'unsettled' END,
         EXISTS (
             SELECT FROM ONLY meshwork.job_states b
@@ -115,7 +117,7 @@ BEGIN
             EXISTS (SELECT FROM meshwork.timers t WHERE t.tenant = u.tenant AND t.key = u.key OFFSET 0) AS has_timers
         FROM json_to_recordset(turns) u(
             tenant text, key text, known bigint, may_claim boolean, most integer, held uuid, token bigint, handler text, queue text, limit_key text,
-            arrivals json
+            limit_costs jsonb, arrivals json
         ) LEFT JOIN LATERAL (
             SELECT a.version, CASE WHEN a.version <> u.known THEN a.record END AS record
             FROM meshwork.states a WHERE a.tenant = u.tenant AND a.key = u.key OFFSET 0
@@ -126,7 +128,7 @@ BEGIN
             coalesce(turn.version, 0), turn.record, timers.ids[:{LISTED_TIMERS_MAX}],
             CASE WHEN turn.has_hold THEN 'blocked' WHEN timers.due IS NOT NULL THEN 'lone timer' END, me.steady_ms - timers.due[1], NULL, NULL,
             timers.due IS NULL AND NOT turn.has_hold,
-            turn.handler IS NOT NULL AND meshwork.is_restricted(me, turn.limit_key, turn.tenant, turn.queue, turn.handler)
+            turn.handler IS NOT NULL AND meshwork.is_restricted(me, turn.limit_key, turn.limit_costs, turn.tenant, turn.queue, turn.handler)
         )::meshwork.opened;
         IF turn.first IS NOT NULL THEN
             SELECT f.next, f.is_followed INTO it.next, is_followed FROM meshwork.judge_first(

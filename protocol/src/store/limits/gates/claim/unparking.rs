@@ -1,0 +1,214 @@
+//! The part of a claim that queues parked jobs again, and [saves](super::super::savings) tokens for them.
+
+use std::cmp::Reverse;
+
+use super::{GatedClaim, GatedJobs, Wake, opens_at};
+use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
+use crate::store::limits::gates::matching::Names;
+use crate::store::limits::gates::rivals::ParkedJob;
+use crate::store::limits::gates::savings::Saving;
+use crate::store::limits::rules::LimitScope;
+use crate::store::limits::turns::KeyRound;
+
+/// The maximum number of a limit key's parked jobs that one claim skips because their tenants are
+/// at a limit.
+const PASS_OVER_MAX: usize = 256;
+
+/// In each lane, a claim rechecks as many limit keys as it requests jobs, plus this many.
+const WAKES_EXTRA: usize = 16;
+
+/// A limit key that still has parked jobs after a claim has unparked some of its jobs.
+pub(super) struct ParkedBacklog {
+    wake: Wake,
+    /// The index of the limit key's gate in `Meter::readings`.
+    gate: usize,
+    unparked: usize,
+}
+
+/// The outcome of one turn at a limit key.
+#[derive(Default)]
+struct Turn {
+    unparked: usize,
+    /// The tokens that the unparked jobs need.
+    tokens: u64,
+    /// Whether any jobs remain parked.
+    has_more: bool,
+    /// When to recheck the key, if the first job of the turn lacks tokens.
+    ready_ms: Option<u64>,
+}
+
+impl<S: GatedJobs> GatedClaim<'_, S> {
+    /// Queues as many parked jobs as their limit keys have room for.
+    pub(super) fn unpark(&mut self) -> Result<Vec<ParkedBacklog>, S::Error> {
+        let (mut budget, mut backlogs) = (UNPARK_MAX, Vec::new());
+        for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
+            let gate = match &*wake.key {
+                "" => None,
+                key => self.meter.read(self.store, Names::only(LimitScope::Key, key))?.pop(),
+            };
+            let gate = gate.map(|charge| charge.gate);
+            let room = gate.map_or(u64::MAX, |at| self.meter.readings[at].room());
+            let mut turn = Turn::default();
+            if room > 0 {
+                let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
+                turn = self.unpark_turn(&wake, gate, max)?;
+                budget -= turn.unparked;
+                if !turn.has_more {
+                    self.store.remove_wake(&wake)?;
+                    continue;
+                }
+                let unparked = turn.unparked;
+                let backlog = |gate| ParkedBacklog { wake: wake.clone(), gate, unparked };
+                backlogs.extend(gate.filter(|_| unparked > 0).map(backlog));
+            }
+            let at_ms = match gate.map(|at| &self.meter.readings[at]) {
+                Some(reading) if room == turn.unparked as u64 => {
+                    opens_at(reading, turn.tokens, self.now_ms)
+                }
+                _ => turn.ready_ms.unwrap_or(self.now_ms),
+            };
+            if at_ms != wake.at_ms {
+                self.store.set_wake(&Wake { at_ms, ..wake })?;
+            }
+        }
+        Ok(backlogs)
+    }
+
+    /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
+    /// belong to tenants at a limit. Returns whether it unparked any.
+    pub(super) fn unpark_more(
+        &mut self,
+        backlogs: &mut Vec<ParkedBacklog>,
+    ) -> Result<bool, S::Error> {
+        let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
+        let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
+        for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
+            let is_unused = self.meter.readings[gate].room() > 0
+                && !self.rivals.contested.contains(&gate)
+                && !self.closed.contains(&wake.lane);
+            let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);
+            if !(has_skipped_tenants && is_unused) || self.taken.len() == self.max || max == 0 {
+                continue;
+            }
+            let Turn { unparked: more, has_more, .. } = self.unpark_turn(&wake, Some(gate), max)?;
+            (budget, has_unparked) = (budget - more, true);
+            if !has_more {
+                self.store.remove_wake(&wake)?;
+            } else if more > 0 {
+                backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + more });
+            }
+        }
+        Ok(has_unparked)
+    }
+
+    /// Unparks at most `max` jobs of the wake's limit key and lane, beginning with the tenant whose
+    /// [turn](crate::store::limits::turns) it is. It stops at the first job that lacks tokens, and
+    /// a tenant that gets no job keeps its turn.
+    fn unpark_turn(
+        &mut self,
+        wake: &Wake,
+        gate: Option<usize>,
+        max: usize,
+    ) -> Result<Turn, S::Error> {
+        let Wake { lane, key, .. } = wake;
+        let gate = gate.filter(|at| self.meter.readings[*at].tokens.is_some());
+        let tokens = gate.map_or(u64::MAX, |at| self.meter.readings[at].free_tokens());
+        let firsts = self.store.parked(lane, key, None, max + 1, tokens)?;
+        let Some((Reverse(priority), ..)) = firsts.first().map(|it| it.job).filter(|_| max > 0)
+        else {
+            return Ok(Turn { has_more: !firsts.is_empty(), ..Turn::default() });
+        };
+        if let Some(at) = gate {
+            self.end_savings(at, |it| it.lane == *lane)?;
+        }
+        let before = self.store.replace_round(wake, priority, None);
+        let listed = firsts.len();
+        let is_cut_short = firsts[..listed - 1].iter().map(|it| it.cost).sum::<u64>() > tokens;
+        let (jobs, after) = self.in_turn(wake, before.clone(), firsts, max, tokens)?;
+        let mut turn = self.fitting(gate, &jobs);
+        turn.has_more = is_cut_short || listed > turn.unparked;
+        self.store.replace_round(wake, priority, if turn.unparked > 0 { after } else { before });
+        if let (Some(at), Some(first)) = (gate, jobs.first()) {
+            let tokens = self.meter.readings[at].need(first.cost);
+            if tokens > 1 || turn.unparked == 0 {
+                let until_ms = turn.ready_ms.unwrap_or(self.now_ms) + WAKE_FALLBACK_MS;
+                let saving = Saving { lane: lane.clone(), job: first.job, tokens, until_ms };
+                self.store.save(key, lane, Some(&saving))?;
+                self.meter.readings[at].savings.push(saving);
+            }
+        }
+        for ParkedJob { job: (.., seq), .. } in &jobs[..turn.unparked] {
+            self.store.unpark(*seq)?;
+        }
+        Ok(turn)
+    }
+
+    /// Lists at most `max` parked jobs in the order of the next turn, and returns what remains of
+    /// `round` after that turn. `firsts` are the first parked jobs, of which there is at least one.
+    fn in_turn(
+        &self,
+        wake: &Wake,
+        round: Option<KeyRound>,
+        mut firsts: Vec<ParkedJob>,
+        max: usize,
+        tokens: u64,
+    ) -> Result<(Vec<ParkedJob>, Option<KeyRound>), S::Error> {
+        let (Reverse(priority), first) = (firsts[0].job.0, firsts[0].tenant.clone());
+        let (mut jobs, mut turn) = (Vec::new(), None);
+        if let Some(round) = round {
+            let after = round.served.as_ref().map(|served| (priority, served));
+            jobs = self.store.parked(&wake.lane, &wake.key, after, max, tokens)?;
+            let next = jobs.first().filter(|next| next.tenant <= round.last);
+            turn = next.map(|next| (next.tenant.clone(), round));
+        }
+        match &turn {
+            // After the last tenant come those before this one, and then the lower priorities.
+            Some((next, KeyRound { served: Some(_), .. })) => {
+                firsts.retain(|it| it.job.0.0 < priority || it.tenant < *next);
+            }
+            Some(_) => jobs.clear(),
+            None => {
+                jobs.clear();
+                let last = self.store.last_parked(wake, priority)?;
+                turn = last.map(|last| (first, KeyRound { served: None, turns: 0, last }));
+            }
+        }
+        jobs.extend(firsts);
+        jobs.truncate(max);
+        Ok((
+            jobs,
+            turn.and_then(|(next, round)| round.after_turn(&next, self.except.weight(&next))),
+        ))
+    }
+
+    /// Counts how many of the first `jobs` the rate of `gate` has tokens for.
+    fn fitting(&self, gate: Option<usize>, jobs: &[ParkedJob]) -> Turn {
+        let Some(reading) = gate.map(|at| &self.meter.readings[at]) else {
+            return Turn { unparked: jobs.len(), tokens: jobs.len() as u64, ..Turn::default() };
+        };
+        let mut turn = Turn::default();
+        for ParkedJob { job, cost, .. } in jobs {
+            let ahead = turn.tokens + reading.saved_before(*job);
+            if !reading.has_tokens(ahead, *cost) {
+                turn.ready_ms =
+                    (turn.unparked == 0).then(|| reading.tokens_at(ahead, *cost, self.now_ms));
+                break;
+            }
+            (turn.unparked, turn.tokens) = (turn.unparked + 1, turn.tokens + cost);
+        }
+        turn
+    }
+
+    /// Ends those savings of a gate for which `is_over` returns `true`.
+    pub(super) fn end_savings(
+        &mut self,
+        gate: usize,
+        is_over: impl Fn(&Saving) -> bool,
+    ) -> Result<(), S::Error> {
+        let reading = &mut self.meter.readings[gate];
+        for Saving { lane, .. } in reading.savings.extract_if(.., |it| is_over(it)) {
+            self.store.save(&reading.gate.1, &lane, None)?;
+        }
+        Ok(())
+    }
+}

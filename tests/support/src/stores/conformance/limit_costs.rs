@@ -1,0 +1,204 @@
+//! Jobs with several limit keys, and with costs.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::job::costs::LimitCosts;
+use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::limits::pauses::PauseChange;
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope};
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use super::mesh_limits::{complete, numbers, of_tenant, run, set_limit, store, take, with_key};
+use super::pauses::{pause, waits};
+use crate::stores::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const NONE: [u64; 0] = [];
+
+fn with_costs<const N: usize>(mut job: JobSpec, costs: [(&str, u32); N]) -> JobSpec {
+    job.terms.limit_costs = Some(LimitCosts::new(costs).unwrap());
+    job
+}
+
+/// Returns a rate that adds one token per second.
+fn tokens(burst: u32) -> Option<Limit> {
+    Some(Limit::new().rate(1, SECOND).burst(burst))
+}
+
+fn at_once(jobs: u32) -> Option<Limit> {
+    Some(Limit::new().concurrency(jobs))
+}
+
+fn waits_for(key: &str) -> [WaitReason; 1] {
+    [WaitReason::Limit { scope: LimitScope::Key, name: key.into() }]
+}
+
+/// Claims and starts jobs as a node does: again and again, while the store says that some may be due.
+async fn drain(t: &Subject, owner: &Owner) -> Vec<ClaimedJob> {
+    let mut jobs = Vec::new();
+    for _ in 0..50 {
+        jobs.extend(run(t, owner, 16).await);
+        if due_in_of(t, owner.node.as_str()).await != Some(Duration::ZERO) {
+            return jobs;
+        }
+    }
+    panic!("the store keeps asking for claims, after {:?}", numbers(&jobs));
+}
+
+async fn started_after(t: &Subject, owner: &Owner, seconds: u32) -> Vec<u64> {
+    t.clock.advance(seconds * SECOND);
+    numbers(&drain(t, owner).await)
+}
+
+pub(super) async fn start_takes_its_cost_from_the_rate_of_each_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "*", tokens(10)).await;
+    let job = |n| with_costs(spec(n), [("small", 1), ("largé", 4)]);
+    store(&t, (1..=30).map(job)).await;
+    let first = drain(&t, &a).await;
+    assert_eq!(numbers(&first), [1, 2]);
+    assert_eq!(first[0].spec.terms, job(1).terms);
+    assert_eq!(waits(&t, 30).await, waits_for("largé"));
+    assert_eq!(due_in(&t).await, Some(2 * SECOND));
+
+    store(&t, (31..=40).map(|n| with_key(spec(n), "small"))).await;
+    assert_eq!(
+        started_after(&t, &a, 0).await,
+        Vec::from_iter(31..=38),
+        "waiting jobs took no token"
+    );
+    assert_eq!(ask(&t.store, Cancel { jobs: vec![id(39), id(40)] }).await.unwrap().ended.len(), 2);
+    assert_eq!(started_after(&t, &a, 1).await, NONE);
+    t.clock.advance(SECOND);
+    let next = drain(&t, &a).await;
+    assert_eq!((numbers(&next), &next[0].spec.terms), (vec![3], &job(3).terms));
+    assert_eq!(started_after(&t, &a, 8).await, [4, 5]);
+}
+
+pub(super) async fn unstarted_claim_reserves_its_cost_until_it_is_released(t: Subject) {
+    let [a, b] = register(&t.store, ["a", "b"]).await;
+    set_limit(&t, "k", tokens(10)).await;
+    store(&t, [with_costs(spec(1), [("k", 7)])]).await;
+    assert_eq!(take(&t, &a).await, [1]);
+    store(&t, (2..=9).map(|n| with_key(spec(n), "k"))).await;
+    assert_eq!(started_after(&t, &b, 0).await, [2, 3, 4]);
+    ask(&t.store, Release { owner: a, claims: vec![claim(1, 1)] }).await.unwrap();
+    assert_eq!(started_after(&t, &b, 1).await, [1, 5]);
+}
+
+pub(super) async fn job_holds_one_permit_of_each_key_or_none(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "x", at_once(1)).await;
+    set_limit(&t, "y", at_once(1)).await;
+    store(&t, [with_key(spec(1), "y"), with_costs(spec(2), [("x", 9), ("y", 9)])]).await;
+    let first = drain(&t, &a).await;
+    assert_eq!(numbers(&first), [1]);
+    assert_eq!(waits(&t, 2).await, waits_for("y"));
+    store(&t, [with_key(spec(3), "x")]).await;
+    let second = drain(&t, &a).await;
+    assert_eq!(numbers(&second), [3]);
+
+    complete(&t, &first).await;
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    assert_eq!(waits(&t, 2).await, waits_for("x"));
+    complete(&t, &second).await;
+    let both = drain(&t, &a).await;
+    assert_eq!(numbers(&both), [2]);
+
+    store(&t, [with_key(spec(4), "x"), with_key(spec(5), "y")]).await;
+    store(&t, [with_costs(spec(6), [("x", 1), ("y", 1)])]).await;
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    let limits = ask(&t.store, ListLimits::EXACT).await.unwrap();
+    assert_eq!(Vec::from_iter(limits.iter().map(|it| (it.in_use, it.waiting))), [(1, 2), (1, 2)]);
+    complete(&t, &both).await;
+    assert_eq!(started_after(&t, &a, 0).await, [4, 5]);
+}
+
+pub(super) async fn cheap_jobs_do_not_starve_a_costly_one(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    // The cheap jobs are in the costly job's lane, of another tenant, or in another lane.
+    let others: [fn(u64) -> JobSpec; 3] = [spec, |n| of_tenant(n, "z"), |n| in_queue(n, "mail")];
+    for ((base, key), other) in [(0, "x"), (100, "y"), (200, "z")].into_iter().zip(others) {
+        set_limit(&t, key, tokens(6)).await;
+        store(&t, [with_costs(spec(base + 1), [(key, 5)]), with_costs(spec(base + 2), [(key, 6)])])
+            .await;
+        assert_eq!(started_after(&t, &a, 0).await, [base + 1], "{key}");
+        for n in 1..=4 {
+            store(
+                &t,
+                [with_costs(other(base + 10 + n), [(key, 1)]), with_key(other(base + 20 + n), key)],
+            )
+            .await;
+            assert_eq!(started_after(&t, &a, 1).await, NONE, "{key}");
+        }
+        assert_eq!(started_after(&t, &a, 1).await, [base + 2], "{key}");
+        assert_eq!(started_after(&t, &a, 6).await.len(), 6, "{key}");
+        assert_eq!(started_after(&t, &a, 2).await.len(), 2, "{key}");
+    }
+}
+
+pub(super) async fn tokens_saved_for_a_cancelled_job_go_to_the_next_jobs(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", tokens(6)).await;
+    store(&t, [with_costs(spec(1), [("k", 5)]), with_costs(spec(2), [("k", 6)])]).await;
+    assert_eq!(started_after(&t, &a, 0).await, [1]);
+    store(&t, (3..=9).map(|n| with_key(in_queue(n, "mail"), "k"))).await;
+    assert_eq!(started_after(&t, &a, 1).await, NONE);
+    cancel(&t, [2]).await;
+    assert_eq!(started_after(&t, &a, 5).await, [3, 4, 5, 6, 7, 8]);
+}
+
+pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "customer/*", at_once(1)).await;
+    set_limit(&t, "provider", tokens(4)).await;
+    let job = |n, customer| with_costs(spec(n), [(customer, 1), ("provider", 3)]);
+    store(&t, [with_costs(spec(1), [("provider", 4)])]).await;
+    store(&t, (2..=9).map(|n| job(n, "customer/a")).chain([job(10, "customer/b")])).await;
+    assert_eq!(started_after(&t, &a, 0).await, [1]);
+    assert_eq!(started_after(&t, &a, 3).await, [2]);
+    assert_eq!(started_after(&t, &a, 3).await, [10]);
+    assert_eq!(waits(&t, 9).await, waits_for("customer/a"));
+}
+
+pub(super) async fn cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", tokens(10)).await;
+    store(&t, [(1, 10), (2, 8), (3, 1)].map(|(n, cost)| with_costs(spec(n), [("k", cost)]))).await;
+    assert_eq!(started_after(&t, &a, 0).await, [1]);
+    set_limit(&t, "k", tokens(3)).await;
+    assert_eq!(started_after(&t, &a, 2).await, NONE);
+    assert_eq!(started_after(&t, &a, 1).await, [2]);
+    assert_eq!(started_after(&t, &a, 5).await, NONE);
+    assert_eq!(started_after(&t, &a, 1).await, [3]);
+}
+
+pub(super) async fn pausing_any_key_of_a_job_holds_it(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let paused = |name: &str| WaitReason::Pause { scope: LimitScope::Key, name: name.into() };
+    store(&t, [with_costs(spec(1), [("x", 1), ("y", 2), ("z", 3)])]).await;
+    assert_eq!(take(&t, &a).await, [1]);
+    for key in ["y", "z"] {
+        assert!(pause(&t, LimitScope::Key, key, PauseChange::UntilResumed).await);
+    }
+    assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [false], "the claim was revoked");
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    assert_eq!(waits(&t, 1).await, [paused("y"), paused("z")]);
+    assert!(pause(&t, LimitScope::Key, "z", PauseChange::Resume).await);
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    assert_eq!(waits(&t, 1).await, [paused("y")]);
+    assert!(pause(&t, LimitScope::Key, "y", PauseChange::Resume).await);
+    assert_eq!(started_after(&t, &a, 0).await, [1]);
+}
+
+pub(super) async fn insert_leaves_a_job_with_costs_to_a_claim(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", tokens(100)).await;
+    let job =
+        NewJob { claim: true, start: true, ..unclaimed(with_costs(spec(1), [("k", 2)]), "a") };
+    assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Unclaimed]);
+    assert_eq!(take(&t, &a).await, [1]);
+}
