@@ -25,6 +25,7 @@ pub use meshwork_actors::admin::{LimitError, WeightError};
 pub use meshwork_protocol::fair::{
     Limits as TenantLimits, OptionsError, Rate, TenantOptions, TenantWeight,
 };
+pub use meshwork_protocol::job::costs::{CostError, LimitCosts};
 pub use meshwork_protocol::store::limits::pauses::Pause;
 pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
