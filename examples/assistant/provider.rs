@@ -62,7 +62,7 @@ impl Provider {
         let server = provider.clone();
         // A request fails only if its node was killed.
         std::thread::spawn(move || {
-            listener.incoming().flatten().for_each(|it| _ = server.serve(&it))
+            listener.incoming().flatten().for_each(|it| _ = server.serve(&it));
         });
         Ok(provider)
     }

@@ -148,7 +148,11 @@ impl ClaimPlanner {
         }
         plan.gates_last.retain(|it| plan.gate_rounds.keys().any(|(priority, _)| priority == it));
         if plan.takes_lower() {
-            plan.last_lower = jobs.iter().map(|job| job.spec.priority).min().or(plan.last_lower);
+            // The store may have reordered the jobs, so the first need not be the one of the turn.
+            let priorities = || jobs.iter().map(|job| Some(job.spec.priority));
+            let highest = priorities().max().flatten();
+            let next = priorities().filter(|it| plan.last_lower < *it && *it < highest).min();
+            plan.last_lower = next.or_else(|| priorities().min()).unwrap_or(plan.last_lower);
         }
         plan.nth += 1;
         std::mem::take(&mut self.reserved)

@@ -115,6 +115,19 @@ fn lower_priorities_take_turns_under_a_flood_of_the_highest() {
 }
 
 #[test]
+fn no_priority_starves_wherever_the_claims_end() {
+    let levels = [(1, 9), (2, 5), (3, 0), (4, 0), (5, -5), (6, -9)];
+    let due = Due::new(&levels.map(|(seq, priority)| (seq, "a", priority, true)));
+    for max in 1..=6 {
+        let mut planner = ClaimPlanner::default();
+        for _ in 0..3 {
+            let taken = BTreeSet::from_iter((0..32).flat_map(|_| due.take(&mut planner, max)));
+            assert!(taken.is_superset(&[1, 2, 3, 5, 6].into()), "{max}: {taken:?}");
+        }
+    }
+}
+
+#[test]
 fn claim_skips_excluded_tenants_at_every_priority() {
     let jobs = [(1, "a", 9, true), (2, "b", 5, false), (3, "c", 0, true), (4, "a", -9, true)];
     let due = Due::new(&jobs);

@@ -34,7 +34,7 @@ END $$;
 
 DO $$ BEGIN
     IF (SELECT version FROM meshwork.store) >= 2 THEN
-        DROP FUNCTION IF EXISTS meshwork.exchange;
+        DROP FUNCTION IF EXISTS meshwork.exchange, meshwork.renew;
         DROP FUNCTION IF EXISTS meshwork.measure(meshwork.gate, jsonb, int8range, bigint);
     END IF;
     IF (SELECT version FROM meshwork.store) >= 3 THEN
