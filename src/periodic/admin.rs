@@ -344,10 +344,19 @@ impl ScheduleAdmin<'_> {
         self,
         name: &ScheduleName,
     ) -> ChangeResult<(Vec<ScheduleRow>, Vec<ScheduleRecord>, u64)> {
-        let selection = key::named(name.tenant.as_ref(), &name.name);
-        let mut read = self.0.call(ReadSchedules { selection, max: NAMESAKES_MAX }).await?;
         let escaped = key::escape(&name.name);
-        read.rows.retain(|row| row.index.name == escaped);
+        let read_of = async |tenant| {
+            let selection = key::named(tenant, &name.name);
+            let mut read = self.0.call(ReadSchedules { selection, max: NAMESAKES_MAX }).await?;
+            read.rows.retain(|row| row.index.name == escaped);
+            StoreResult::Ok(read)
+        };
+        // A customer's choice of a name must not make the program's own schedule ambiguous.
+        let first_tenant = name.tenant.clone().unwrap_or_else(Tenant::default_tenant);
+        let mut read = read_of(Some(&first_tenant)).await?;
+        if read.rows.is_empty() && name.tenant.is_none() {
+            read = read_of(None).await?;
+        }
         let tenant = |row: &ScheduleRow| key::split(&row.key).0.parse::<Tenant>().ok();
         if let (Some(first), Some(last)) =
             (read.rows.first().and_then(tenant), read.rows.last().and_then(tenant))

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use meshwork_actors::runtime::guard::guarded;
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::{JobSpec, schedule_origin};
-use meshwork_protocol::schedule::ScheduleDefinition;
 use meshwork_protocol::schedule::messages::ScheduleEvaluator;
+use meshwork_protocol::schedule::{ScheduleDefinition, ScheduleSource};
 
 use super::cron::Schedule;
 use super::declaration::MakeJob;
@@ -24,7 +24,9 @@ impl ScheduleEvaluator for NodeProgram {
 
     fn timetable(&self, definition: &ScheduleDefinition) -> Result<Schedule, String> {
         let schedule = Schedule::of(definition).map_err(|error| error.to_string())?;
-        if let Some(reason) = schedule.flaw() {
+        // An added schedule is evaluated at each tick, and its status shows the flaw.
+        if let Some(reason) = schedule.flaw().filter(|_| definition.source != ScheduleSource::Added)
+        {
             tracing::warn!(
                 tenant = %definition.tenant,
                 name = definition.name,

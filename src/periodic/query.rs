@@ -12,9 +12,9 @@ use super::status::ScheduleStatus;
 /// Names the schedule that [`Mesh::pause_schedule`](crate::Mesh::pause_schedule) or a similar method
 /// changes.
 ///
-/// A plain string converts into a name without a tenant. Such a name is refused as
-/// [ambiguous](super::ScheduleChangeError::Ambiguous) if several tenants use it. When you act for a
-/// customer, always name the tenant.
+/// A plain string converts into a name without a tenant. Such a name refers to the schedule of the
+/// tenant `default`, or else to that of the only tenant that uses it. If several do, it is refused as
+/// [ambiguous](super::ScheduleChangeError::Ambiguous). When you act for a customer, always name the tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleName {
     pub(crate) tenant: Option<Tenant>,

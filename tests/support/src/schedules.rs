@@ -209,6 +209,8 @@ pub async fn schedules_belong_to_tenants(t: Subject) {
     for refused in [a.pause_schedule("daily").await, a.remove_schedule("daily").await] {
         assert_matches!(refused, Err(ScheduleChangeError::Ambiguous { tenants, .. }) if tenants == [acme.clone(), zeta.clone()]);
     }
+    add(&Tenant::default_tenant(), "daily").await;
+    assert_eq!(a.remove_schedule("daily").await, Ok(true), "the default tenant comes first");
     assert_eq!(a.remove_schedule(ScheduleName::of(&zeta, "s001")).await, Ok(false));
     t.clock.advance(HOUR);
     wake(&[&a], "s001").await;

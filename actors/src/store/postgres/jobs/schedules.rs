@@ -40,7 +40,8 @@ macro_rules! select {
 const KEYS: &str = select!("key = ANY ($2)", "key");
 const DECLARED: &str =
     select!("key = ANY ($2 || ARRAY(SELECT key FROM meshwork.schedules WHERE is_declared))", "key");
-const RANGE: &str = select!("key > $2 AND ($3 IS NULL OR key < $3)", "key");
+const RANGE: &str = select!("key > $2 AND key < $3", "key");
+const AFTER: &str = select!("key > $2", "key");
 /// With `=`, the planner could take the order from the primary key, and filter every row.
 const NAMED: &str = select!("name BETWEEN $2 AND $2", "name, key");
 const DUE: &str = select!("(due_ms, key) > ($2, $3) AND due_ms <= c.unix_ms", "due_ms, key");
@@ -67,9 +68,10 @@ impl Read for ReadSchedules {
         match &self.selection {
             ScheduleSelection::Keys(keys) => query!(KEYS, max, keys.as_slice()),
             ScheduleSelection::Declared(keys) => query!(DECLARED, max, keys.as_slice()),
-            ScheduleSelection::Range { after, before } => {
-                query!(RANGE, max, after.as_str(), before.as_deref())
+            ScheduleSelection::Range { after, before: Some(before) } => {
+                query!(RANGE, max, after.as_str(), before.as_str())
             }
+            ScheduleSelection::Range { after, before: None } => query!(AFTER, max, after.as_str()),
             ScheduleSelection::Named(name) => query!(NAMED, max, name.as_str()),
             ScheduleSelection::Due { after: (due_ms, key) } => {
                 query!(DUE, max, saturated(*due_ms), key.as_str())
