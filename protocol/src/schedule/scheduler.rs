@@ -319,9 +319,9 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
     }
 
     /// Takes the page of due schedules, and queues the further reads that its response calls for.
-    fn on_page(&mut self, read: Schedules) {
+    fn on_page(&mut self, mut read: Schedules) {
         (self.next_due_ms, self.has_schedules) = (read.next_due_ms, read.has_schedules);
-        self.sweep.page = PageOutcome::of(&read.rows);
+        self.sweep.page = self.scan.admit(&mut read.rows);
         self.sweep.listed.extend(read.rows);
         let due = self.due_keys(read.now_ms);
         if self.edition != Some(read.edition) {

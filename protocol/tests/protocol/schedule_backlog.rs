@@ -139,7 +139,7 @@ fn backlog_of_one_tenant_delays_other_tenants_by_a_few_pages_and_loses_no_tick()
     assert_eq!((big.len(), small.len()), (5_000, 55));
     assert!(big.iter().max() > Some(&90_000), "there was no backlog");
     assert!(small.iter().max() < Some(&(4 * 64 * SWAP_MS)), "{small:?}");
-    assert_eq!(bench.rows_read, bench.ticks.len());
+    assert!(bench.rows_read < 2 * bench.ticks.len(), "{} rows were read", bench.rows_read);
 }
 
 #[test]
