@@ -229,6 +229,7 @@ impl Site {
             (FrontEnd::Schedule, _) => {
                 self.run(&format!("schedules add rare '0 0 29 2 *' echo 7{}", flags(options)));
                 mesh.trigger_schedule("rare").await.unwrap();
+                assert_eq!(mesh.remove_schedule("rare").await, Ok(true));
             }
             (FrontEnd::Http, _) => drop(self.shop.api.expect(201, "POST /jobs", &job).await),
             (FrontEnd::Statement, Database::Sqlite(file)) => {
