@@ -1,16 +1,36 @@
-//! The limit keys of a job that has several, or that takes more than one token of a rate.
+//! The valid limit keys of a job, and their costs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::KEY_BYTES_MAX;
 use crate::sort::CollectOrdered;
-use crate::store::limits::rules::{LIMIT_COUNT_MAX, LIMIT_KEY_RULE, excerpt, is_limit_key};
 
 /// The maximum number of limit keys of one job. It covers a customer's limit and a provider's limits
 /// on requests, input and output. A claim locks and measures each key.
 pub const LIMIT_KEYS_MAX: usize = 4;
+
+/// The largest concurrency, rate and burst of a mesh-wide limit, and the largest cost. The store counts in
+/// microseconds, so it cannot pace more starts per second than this.
+pub const LIMIT_COUNT_MAX: u32 = 1_000_000;
+
+/// Describes the keys that [`is_limit_key`] accepts.
+pub const LIMIT_KEY_RULE: &str = "1 to 256 bytes without control characters";
+
+/// Returns `true` if a job may have `key` as its limit key.
+pub fn is_limit_key(key: &str) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&key.len()) && !key.contains(char::is_control)
+}
+
+/// Shortens a rejected value for an error message.
+pub fn excerpt(text: &str) -> String {
+    match text.char_indices().nth(40) {
+        Some((end, _)) => format!("{}... ({} bytes)", &text[..end], text.len()),
+        None => text.into(),
+    }
+}
 
 /// The limit keys of a job, each with the number of tokens that a start takes from the key's rate.
 ///

@@ -11,18 +11,14 @@ use std::time::Duration;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::bounds::KEY_BYTES_MAX;
 use crate::id::{QueueName, Tenant};
 use crate::job::JobSpec;
+pub use crate::job::costs::{LIMIT_COUNT_MAX, LIMIT_KEY_RULE, excerpt, is_limit_key};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
 
 /// Identifies a gate: a limit key, tenant, queue or handler.
 pub type Gate = (LimitScope, Arc<str>);
-
-/// The largest concurrency, rate and burst of a mesh-wide limit. The store counts in microseconds,
-/// so it cannot pace more starts per second than this.
-pub const LIMIT_COUNT_MAX: u32 = 1_000_000;
 
 /// The maximum period of a mesh-wide rate limit. Third-party quotas are often stated per day.
 pub const LIMIT_PERIOD_MAX: Duration = Duration::from_secs(86_400);
@@ -178,22 +174,6 @@ impl From<String> for LimitTarget {
 impl fmt::Display for LimitTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.scope.name(), self.pattern)
-    }
-}
-
-/// Describes the keys that [`is_limit_key`] accepts.
-pub const LIMIT_KEY_RULE: &str = "1 to 256 bytes without control characters";
-
-/// Returns `true` if a job may have `key` as its limit key.
-pub fn is_limit_key(key: &str) -> bool {
-    (1..=KEY_BYTES_MAX).contains(&key.len()) && !key.contains(char::is_control)
-}
-
-/// Shortens a rejected value for an error message.
-pub fn excerpt(text: &str) -> String {
-    match text.char_indices().nth(40) {
-        Some((end, _)) => format!("{}... ({} bytes)", &text[..end], text.len()),
-        None => text.into(),
     }
 }
 

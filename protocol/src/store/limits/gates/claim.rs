@@ -19,8 +19,9 @@ use std::sync::Arc;
 
 use super::matching::{Names, Rules};
 use super::meter::{Charge, GateUsage, Meter};
+use super::order::JobSortKey;
 use super::resuming::ResumingFlows;
-use super::rivals::{JobSortKey, Rivals, WaitingJobs};
+use super::rivals::{Rivals, WaitingJobs};
 use super::savings::Saving;
 use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;

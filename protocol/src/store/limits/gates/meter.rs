@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::bucket::{Bucket, Tokens};
 use super::matching::{Names, Rules};
-use super::rivals::JobSortKey;
+use super::order::JobSortKey;
 use super::savings::Saving;
 use crate::store::limits::bounds::WAKE_FALLBACK_MS;
 use crate::store::limits::rules::Gate;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use indexmap::IndexMap;
 
 use super::meter::{GateRows, GateUsage};
+use super::order::{JobSortKey, ParkedJob};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::job::queue::{HandlerQueue, queue_name};
@@ -19,33 +20,6 @@ use crate::store::jobs::affinity::Rival;
 use crate::store::jobs::claims::{AffinityFilter, DueJobs};
 use crate::store::limits::bounds::RIVALS_MAX;
 use crate::store::limits::rules::LimitScope;
-
-/// The priority, due time and seq of a waiting job. The lowest sort key goes first.
-pub type JobSortKey = (Reverse<i16>, u64, u64);
-
-/// A job that is parked at a limit key.
-#[derive(Clone, Debug)]
-pub struct ParkedJob {
-    /// The job's priority, due time and seq.
-    pub job: JobSortKey,
-    /// The job's tenant.
-    pub tenant: Tenant,
-    /// The job's cost at that key.
-    pub cost: u64,
-}
-
-impl ParkedJob {
-    /// Returns a predicate for `take_while` that ends a list at the first job whose predecessors cost
-    /// more than `tokens`, and includes that job.
-    pub fn within(tokens: u64) -> impl FnMut(&Self) -> bool {
-        let (mut ahead, mut is_over) = (0, false);
-        move |job| {
-            let was_over = std::mem::replace(&mut is_over, ahead > tokens);
-            ahead += job.cost;
-            !was_over
-        }
-    }
-}
 
 /// The waiting jobs of all nodes, in queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]

@@ -5,7 +5,7 @@
 //! with its wake. A saving ends when its job is claimed or waits for another gate, and otherwise
 //! shortly after its tokens are there.
 
-use super::rivals::JobSortKey;
+use super::order::JobSortKey;
 use crate::job::queue::HandlerQueue;
 
 /// The tokens that a limit key keeps for one job.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{GatedClaim, GatedJobs, Wake, opens_at};
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::gates::matching::Names;
-use crate::store::limits::gates::rivals::ParkedJob;
+use crate::store::limits::gates::order::ParkedJob;
 use crate::store::limits::gates::savings::Saving;
 use crate::store::limits::rules::LimitScope;
 use crate::store::limits::turns::KeyRound;
