@@ -278,7 +278,7 @@ BEGIN
                 FROM (
                     SELECT * FROM ahead WHERE NOT (is_closed OR is_paused) UNION ALL SELECT * FROM ahead WHERE is_closed AND NOT is_paused LIMIT b.jobs
                 ) s WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
-                UNION ALL SELECT *, NULL, NULL, NULL FROM ahead WHERE is_paused
+                UNION ALL SELECT *, NULL, NULL, NULL FROM ahead WHERE me.limit_scopes & {HAS_PAUSES} > 0 AND is_paused
             ) s
         ),
         firsts AS MATERIALIZED (SELECT * FROM turns WHERE fits),
