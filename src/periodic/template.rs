@@ -20,7 +20,7 @@ pub(crate) struct Template {
 
 impl Template {
     /// Parses a job in the JSON form, or returns the reason why it cannot be scheduled.
-    #[cfg(feature = "settings")]
+    #[cfg(any(feature = "settings", feature = "web"))]
     pub(crate) fn parse(json: &str) -> Result<Self, String> {
         let job = read(json)?;
         if ["id", "delay", "at"].iter().any(|name| job.options.has(name)) {

@@ -99,7 +99,8 @@ impl RequestFields {
         ApiError::bad(&self.path(name), error)
     }
 
-    fn given(&self, name: &str) -> Option<&str> {
+    /// Returns a value as it was sent.
+    pub(super) fn given(&self, name: &str) -> Option<&str> {
         let (_, value) = self.values.iter().find(|(it, _)| it == name)?;
         (!self.is_json || value != "null").then_some(value)
     }

@@ -1,11 +1,12 @@
-//! The routes that list, pause and trigger schedules. They need the `periodic` feature.
+//! The routes that list, add, remove, pause and trigger schedules. They need the `periodic` feature.
 
 #[cfg(not(feature = "periodic"))]
 pub(super) use self::disabled::{
-    refuse as list, refuse as pause, refuse as resume, refuse as trigger,
+    refuse as add, refuse as remove, refuse as list, refuse as pause, refuse as resume,
+    refuse as trigger,
 };
 #[cfg(feature = "periodic")]
-pub(super) use self::enabled::{list, pause, resume, trigger};
+pub(super) use self::enabled::{add, list, pause, remove, resume, trigger};
 
 #[cfg(not(feature = "periodic"))]
 mod disabled {
@@ -23,14 +24,18 @@ mod disabled {
 #[cfg(feature = "periodic")]
 mod enabled {
     use meshwork_protocol::classify;
+    use meshwork_protocol::id::Tenant;
     use meshwork_protocol::redaction::Redacted;
     use meshwork_protocol::schedule::bounds::{PAGE_MAX, REQUEST_ID_BYTES_MAX};
     use serde_json::json;
 
+    use crate::Schedule;
     use crate::periodic::admin::{ScheduleAdmin, Triggered};
     use crate::periodic::error::ScheduleChangeError;
     use crate::periodic::query::{ScheduleName, SchedulePage};
     use crate::periodic::status::ScheduleStatus;
+    use crate::periodic::template::Template;
+    use crate::web::api::fields::RequestFields;
     use crate::web::api::request::{ApiRequest, ApiResult, ok};
     use crate::web::error::ApiError;
 
@@ -52,6 +57,36 @@ mod enabled {
             Ok(ScheduleAdmin(admin.store()).page(Option::as_ref(&tenant), cursor, max).await?)
         });
         ok(page.redact(found.await?))
+    }
+
+    pub(in crate::web::api) async fn add(call: ApiRequest) -> ApiResult {
+        let body = RequestFields::of_body(&call.body, &["cron", "zone", "catch_up", "job"])?;
+        let cron: String = body.text("cron")?.ok_or_else(|| body.bad("cron", "required"))?;
+        let mut schedule = Schedule::cron(&cron).map_err(|error| body.bad("cron", error))?;
+        if let Some(zone) = body.text::<String>("zone")? {
+            schedule = schedule.in_zone(&zone).map_err(|error| body.bad("zone", error))?;
+        }
+        if let Some(policy) = body.text("catch_up")? {
+            schedule = schedule.catch_up(policy).map_err(|error| body.bad("catch_up", error))?;
+        }
+        let job = body.given("job").ok_or_else(|| body.bad("job", "required"))?;
+        let job = Template::parse(job).map_err(|error| body.bad("job", error))?;
+        let name = ScheduleName::of(&job.tenant, call.name::<String>()?);
+        let added = ScheduleAdmin(call.page.source.store()).add(&name.name, &schedule, job).await;
+        let has_changed = added.map_err(refusal)?;
+        wake_node(&call).await;
+        call.changed(has_changed, format!("schedule {name} is added"))
+    }
+
+    /// A removal cannot be undone, so it never looks for the name in other tenants.
+    pub(in crate::web::api) async fn remove(call: ApiRequest) -> ApiResult {
+        let tenant = call.query.text("tenant")?.unwrap_or_else(Tenant::default_tenant);
+        let name = ScheduleName::of(&tenant, call.name::<String>()?);
+        if !ScheduleAdmin(call.page.source.store()).remove(&name).await.map_err(refusal)? {
+            return Err(refusal(ScheduleChangeError::Unknown(name.name)));
+        }
+        wake_node(&call).await;
+        call.changed(true, format!("schedule {name} is removed"))
     }
 
     fn target(call: &ApiRequest) -> Result<ScheduleName, ApiError> {
@@ -118,6 +153,8 @@ mod enabled {
             ScheduleChangeError::Store(error) => error.into(),
             ScheduleChangeError::Unknown(_) => ApiError::not_found(error.to_string()),
             ScheduleChangeError::Ambiguous { .. } => ApiError::bad("tenant", error),
+            ScheduleChangeError::BadName(_) => ApiError::bad("name", error),
+            ScheduleChangeError::BadExpression { .. } => ApiError::bad("cron", error),
             _ => ApiError::conflict(error.to_string()),
         }
     }

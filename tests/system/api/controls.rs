@@ -133,4 +133,35 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
         json!({ "schedules": [], "next": null })
     );
     assert_eq!(api.expect(400, "GET /schedules?cursor=00", "").await["field"], "cursor");
+
+    let job = json!({ "handler": "echo", "tenant": "acme" });
+    let report =
+        json!({ "cron": "0 6 1 1 *", "zone": "Asia/Tokyo", "catch_up": "skip", "job": job });
+    for (field, value) in [
+        ("cron", json!("*/90 * * * *")),
+        ("cron", json!(null)),
+        ("zone", json!("Mars/Olympus")),
+        ("catch_up", json!("often")),
+        ("job", json!({ "handler": "echo", "delay": "1s" })),
+    ] {
+        let mut bad = report.clone();
+        bad[field] = value;
+        assert_eq!(
+            api.expect(400, "PUT /schedules/report", &bad.to_string()).await["field"],
+            field
+        );
+    }
+    for has_changed in [true, false] {
+        let added = api.expect(200, "PUT /schedules/report", &report.to_string()).await;
+        assert_eq!(added["changed"], has_changed);
+    }
+    let listed = &api.ok("GET /schedules?tenant=acme").await["schedules"][0];
+    assert_eq!(
+        [&listed["name"], &listed["zone"], &listed["catch_up"]],
+        ["report", "Asia/Tokyo", "skip"]
+    );
+    api.expect(404, "DELETE /schedules/report", "").await;
+    for status in [200, 404] {
+        api.expect(status, "DELETE /schedules/report?tenant=acme", "").await;
+    }
 }

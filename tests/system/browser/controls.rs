@@ -96,7 +96,7 @@ async fn weight_is_set_and_removed() {
 }
 
 #[test_macros::actix]
-async fn schedules_are_triggered_paused_and_resumed() {
+async fn schedules_are_triggered_paused_resumed_and_removed() {
     let mesh = node("a").start().await.unwrap();
     let leap_days = Schedule::cron("0 0 29 2 *").unwrap();
     mesh.add_schedule("billing/leap", leap_days, charge("ada")).await.unwrap();
@@ -111,6 +111,12 @@ async fn schedules_are_triggered_paused_and_resumed() {
     until_stored(&mesh, 1, JobState::Succeeded).await;
     tab.press("[data-title='Last run'] a").await;
     tab.shows("#job h2", "charge succeeded").await;
+
+    tab.view("schedules").await;
+    tab.press("[aria-label='Remove schedule billing/leap']").await;
+    tab.confirm("Remove schedule billing/leap?").await;
+    tab.shows("#schedule-list", "No schedules").await;
+    assert!(mesh.schedules().await.unwrap().is_empty());
     tab.close().await;
 }
 

@@ -77,6 +77,14 @@ export function pauseSchedule({ name, tenant }) {
 }
 
 /** @param {ScheduleName} schedule */
+export function removeSchedule({ name, tenant }) {
+  const of = `schedule ${label(name, tenant)}`;
+  const run = async () => /** @type {Done} */ (await call("DELETE", withQuery(`schedules/${encodeURIComponent(name)}`, { tenant }))).done;
+  const children = h("p", null, "It enqueues no further jobs. Jobs that are already enqueued still run.");
+  return h(ChangeButton, { of, onClick: () => ask({ title: `Remove ${of}?`, verb: "Remove", isDangerous: true, run, children }), children: "Remove" });
+}
+
+/** @param {ScheduleName} schedule */
 export function triggerSchedule({ name, tenant }) {
   const of = `schedule ${label(name, tenant)}`;
   async function run() {

@@ -1,6 +1,6 @@
 // The view of schedules.
 
-import { pauseSchedule, resumeSchedule, triggerSchedule } from "./controls.js";
+import { pauseSchedule, removeSchedule, resumeSchedule, triggerSchedule } from "./controls.js";
 import { Card, loaded, time } from "./parts.js";
 import { Fragment, h } from "./preact.js";
 import { useResource } from "./resource.js";
@@ -59,7 +59,7 @@ export function SchedulesView({ route: { params: { tenant = "", cursor, schedule
   const tools = useIsOperator() && {
     title: "Actions",
     class: "tools",
-    cell: (it) => [triggerSchedule(it), it.paused_ms == null ? pauseSchedule(it) : resumeSchedule(it)],
+    cell: (it) => [triggerSchedule(it), it.paused_ms == null ? pauseSchedule(it) : resumeSchedule(it), (it.source === "added" || it.undeclared) && removeSchedule(it)],
   };
   const none = cursor ? "No further schedules." : tenant && "This tenant has no schedules.";
   const resource = useResource(withQuery("schedules", { tenant, cursor, limit: PAGE }));
