@@ -57,3 +57,7 @@ const _: () = assert!(PROMOTE_MAX >= CLAIM_MAX, "a claim finds every job that is
 const _: () = assert!(CLAIM_MAX == JOBS_AHEAD_MAX, "one claim brings all that is claimed ahead");
 const _: () = assert!(PRUNE_MAX <= BATCH_UNITS_MAX, "a commit has room for others beside it");
 const _: () = assert!(WAITING_UNITS_MAX >= BATCH_UNITS_MAX, "a full commit may wait");
+
+/// One in this many claims, and one in this many turns at a limit key, begins with a job of a lower
+/// priority, to prevent starvation.
+pub const LOWER_EVERY: u64 = 8;

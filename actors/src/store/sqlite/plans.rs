@@ -35,8 +35,8 @@ use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
 use super::limits::gates::{
-    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, NEXT_RESUMING, PARKED_AFTER, PARKED_JOBS,
-    RESUMING, RESUMING_LEVEL, WAKES,
+    FORGET_BUCKETS, HELD_NAMES, LAST_PARKED, NAMES, NEXT_RESUMING, PARKED_AFTER, PARKED_BELOW,
+    PARKED_JOBS, RESUMING, RESUMING_LEVEL, WAKES,
 };
 use super::nodes::leases::{CANCELLING, CLAIMS_OF};
 use super::nodes::recovery::{HELD, REQUEUE};
@@ -316,6 +316,7 @@ fn inspection_and_poll_queries_scan_only_the_tables_of_nodes_and_handlers() {
         (WAKES, vec![]),
         (PARKED_JOBS, vec![]),
         (PARKED_AFTER, vec![]),
+        (PARKED_BELOW, vec![]),
         (LAST_PARKED, vec![]),
         (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),

@@ -3,7 +3,12 @@
 //! A *turn* is the permits that are free at one claim. Tenants follow each other in name order, each
 //! with as many turns as its weight. A round ends at the last name that had parked jobs when it began,
 //! so that a stream of new tenants cannot prolong it.
+//!
+//! The rounds serve the highest priority. While lower ones wait too, every
+//! [eighth](crate::store::bounds::LOWER_EVERY) turn begins with one of their jobs. These turns pass through
+//! the lower priorities, and through the tenants of each.
 
+use std::hash::Hash;
 use std::sync::Arc;
 
 use indexmap::IndexMap;
@@ -16,7 +21,19 @@ const KEY_ROUNDS_MAX: usize = 4_096;
 
 /// The unfinished rounds, by lane, limit key and priority. A key with one tenant has none.
 #[derive(Clone, Debug, Default)]
-pub struct KeyRounds(IndexMap<(HandlerQueue, Arc<str>, i16), KeyRound>);
+pub struct KeyRounds {
+    rounds: IndexMap<(HandlerQueue, Arc<str>, i16), KeyRound>,
+    lower: IndexMap<(HandlerQueue, Arc<str>), LowerTurns>,
+}
+
+/// The turns of the lower priorities at a limit key. A key with one priority has none.
+#[derive(Clone, Debug, Default)]
+pub struct LowerTurns {
+    /// The number of turns that the highest priority has had since the last of these.
+    pub waited: u64,
+    /// The priority and tenant that had the last of these turns.
+    pub last: Option<(i16, Tenant)>,
+}
 
 /// An unfinished round at a limit key.
 #[derive(Clone, Debug)]
@@ -49,12 +66,26 @@ impl KeyRounds {
         priority: i16,
         round: Option<KeyRound>,
     ) -> Option<KeyRound> {
-        if self.0.len() >= KEY_ROUNDS_MAX {
-            self.0.clear();
-        }
-        match round {
-            Some(round) => self.0.insert((lane.clone(), key.clone(), priority), round),
-            None => self.0.swap_remove(&(lane.clone(), key.clone(), priority)),
-        }
+        replace(&mut self.rounds, (lane.clone(), key.clone(), priority), round)
+    }
+
+    /// Replaces the turns of the lower priorities at a key in a lane, and returns the old ones.
+    pub fn replace_lower(
+        &mut self,
+        lane: &HandlerQueue,
+        key: &Arc<str>,
+        turns: Option<LowerTurns>,
+    ) -> Option<LowerTurns> {
+        replace(&mut self.lower, (lane.clone(), key.clone()), turns)
+    }
+}
+
+fn replace<K: Hash + Eq, V>(map: &mut IndexMap<K, V>, key: K, value: Option<V>) -> Option<V> {
+    if map.len() >= KEY_ROUNDS_MAX {
+        map.clear();
+    }
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.swap_remove(&key),
     }
 }

@@ -16,7 +16,7 @@ use meshwork_protocol::store::limits::gates::{
     ParkedJob, ResumingFlow, ResumingFlows, Rules, Saving, Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::rules::LimitScope;
-use meshwork_protocol::store::limits::turns::KeyRound;
+use meshwork_protocol::store::limits::turns::{KeyRound, LowerTurns};
 use meshwork_protocol::store::{ClaimDue, HandlerQueue};
 use meshwork_protocol::time::micros;
 use rusqlite::{OptionalExtension, Params, Row};
@@ -93,6 +93,8 @@ pub(crate) const PARKED_JOBS: &str =
     parked!("ORDER BY priority DESC, tenant, due_ms, seq LIMIT ?3");
 pub(crate) const PARKED_AFTER: &str =
     parked!("AND priority = ?4 AND tenant > ?5 ORDER BY tenant, due_ms, seq LIMIT ?3");
+pub(crate) const PARKED_BELOW: &str =
+    parked!("AND priority < ?3 ORDER BY priority DESC, tenant, due_ms, seq LIMIT 1");
 pub(crate) const LAST_PARKED: &str = parked!("AND priority = ?3 ORDER BY tenant DESC LIMIT 1");
 const UNPARK: &str =
     sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
@@ -345,14 +347,7 @@ impl WaitingJobs for ClaimTx<'_> {
             }
             None => parked.query((lane, key, max))?,
         };
-        let jobs = rows.mapped(|row| {
-            let cost = limit_costs(row, 4).unwrap_or_default().and_then(|it| it.get(key));
-            Ok(ParkedJob {
-                job: sort_key(row)?,
-                tenant: parked_tenant(row),
-                cost: cost.unwrap_or(1).into(),
-            })
-        });
+        let jobs = rows.mapped(|row| parked_job(row, key));
         let mut is_within = ParkedJob::within(tokens);
         jobs.take_while(|job| job.as_ref().map_or(true, &mut is_within)).collect()
     }
@@ -481,6 +476,16 @@ impl GatedJobs for ClaimTx<'_> {
         last.query_row(of, |row| Ok(parked_tenant(row))).optional()
     }
 
+    fn parked_below(&self, wake: &Wake, below: i16) -> rusqlite::Result<Option<ParkedJob>> {
+        let mut first = self.tx.connection.prepare_cached(PARKED_BELOW)?;
+        let of = (self.seq(&wake.lane)?, &wake.key, below);
+        first.query_row(of, |row| parked_job(row, &wake.key)).optional()
+    }
+
+    fn replace_lower(&mut self, wake: &Wake, turns: Option<LowerTurns>) -> Option<LowerTurns> {
+        self.tx.planner.borrow_mut().key_rounds.replace_lower(&wake.lane, &wake.key, turns)
+    }
+
     fn replace_round(
         &mut self,
         wake: &Wake,
@@ -523,4 +528,13 @@ impl GatedJobs for ClaimTx<'_> {
     fn start(&mut self, seq: u64) -> rusqlite::Result<()> {
         self.write(START, (number(seq), self.tx.next_start(), number(self.tx.now.unix_ms)))
     }
+}
+
+fn parked_job(row: &Row<'_>, key: &str) -> rusqlite::Result<ParkedJob> {
+    let cost = limit_costs(row, 4).unwrap_or_default().and_then(|it| it.get(key));
+    Ok(ParkedJob {
+        job: sort_key(row)?,
+        tenant: parked_tenant(row),
+        cost: cost.unwrap_or(1).into(),
+    })
 }

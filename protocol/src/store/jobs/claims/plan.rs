@@ -23,13 +23,10 @@ use crate::fair::ClaimFilter;
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::OrderBy;
-use crate::store::bounds::CLAIM_MAX;
+use crate::store::bounds::{CLAIM_MAX, LOWER_EVERY};
 use crate::store::jobs::affinity::ReservedRange;
 use crate::store::limits::rules::{Gate, LimitScope};
 use crate::store::limits::turns::KeyRounds;
-
-/// One in this many claims takes a job of a lower priority, to prevent starvation.
-pub(super) const LOWER_EVERY: u64 = 8;
 
 /// The maximum number of unfinished rounds of priorities, and again of gates. A claim may have to send
 /// them all. Beyond it, the round that has been idle the longest starts over.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::matching::{Names, Rules};
 use super::meter::{Charge, GateUsage, Meter};
-use super::order::JobSortKey;
+use super::order::{JobSortKey, ParkedJob};
 use super::resuming::ResumingFlows;
 use super::rivals::{Rivals, WaitingJobs};
 use super::savings::Saving;
@@ -35,7 +35,7 @@ use crate::store::jobs::queues::HandlerQueue;
 use crate::store::limits::bounds::WAKE_FALLBACK_MS;
 use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
-use crate::store::limits::turns::KeyRound;
+use crate::store::limits::turns::{KeyRound, LowerTurns};
 use crate::time::micros;
 
 /// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
@@ -93,6 +93,13 @@ pub trait GatedJobs: WaitingJobs + ResumingFlows {
 
     /// Returns the last tenant, by name, with parked jobs of this priority.
     fn last_parked(&self, wake: &Wake, priority: i16) -> Result<Option<Tenant>, Self::Error>;
+
+    /// Returns the first parked job, in the order of [`parked`](WaitingJobs::parked), whose priority is
+    /// less than `below`.
+    fn parked_below(&self, wake: &Wake, below: i16) -> Result<Option<ParkedJob>, Self::Error>;
+
+    /// See [`KeyRounds::replace_lower`](crate::store::limits::turns::KeyRounds::replace_lower).
+    fn replace_lower(&mut self, wake: &Wake, turns: Option<LowerTurns>) -> Option<LowerTurns>;
 
     /// See [`KeyRounds::replace`](crate::store::limits::turns::KeyRounds::replace).
     fn replace_round(

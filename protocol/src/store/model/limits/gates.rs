@@ -20,11 +20,17 @@ use crate::store::limits::gates::{
 };
 use crate::store::limits::pauses::UNTIL_RESUMED;
 use crate::store::limits::rules::LimitScope;
-use crate::store::limits::turns::KeyRound;
+use crate::store::limits::turns::{KeyRound, LowerTurns};
 use crate::store::model::JobTable;
+use crate::store::model::tables::limits::ParkedEntry;
 use crate::time::micros;
 
 impl JobTable {
+    fn parked_job(&self, key: &str, (level, tenant, due_ms, seq): &ParkedEntry) -> ParkedJob {
+        let cost = Names::of(&self.rows[seq].spec).cost(LimitScope::Key, key);
+        ParkedJob { job: (*level, *due_ms, *seq), tenant: tenant.clone(), cost }
+    }
+
     /// Returns the rules of the mesh-wide limits.
     pub fn limit_rules(&self) -> &Rules {
         &self.gates.rules
@@ -161,11 +167,10 @@ impl WaitingJobs for TableClaim<'_> {
         let from = after.map(|(priority, of)| (Reverse(priority), of.clone(), u64::MAX, u64::MAX));
         let jobs = parked.range((from.map_or(Unbounded, Excluded), Unbounded)).take(max);
         let jobs = jobs.take_while(|job| after.is_none_or(|(priority, _)| job.0.0 == priority));
-        let job = |(level, tenant, due_ms, seq)| {
-            let cost = Names::of(&self.table.rows[&seq].spec).cost(LimitScope::Key, key);
-            ParkedJob { job: (level, due_ms, seq), tenant, cost }
-        };
-        Ok(jobs.cloned().map(job).take_while(ParkedJob::within(tokens)).collect())
+        Ok(jobs
+            .map(|job| self.table.parked_job(key, job))
+            .take_while(ParkedJob::within(tokens))
+            .collect())
     }
 
     fn queued(
@@ -264,6 +269,23 @@ impl GatedJobs for TableClaim<'_> {
         let parked = self.table.gates.parked.get(&(wake.lane.clone(), wake.key.clone()));
         let last = parked.and_then(|jobs| jobs.iter().rfind(|job| job.0.0 == priority));
         Ok(last.map(|job| job.1.clone()))
+    }
+
+    fn parked_below(&self, wake: &Wake, below: i16) -> Result<Option<ParkedJob>, !> {
+        let parked = self.table.gates.parked.get(&(wake.lane.clone(), wake.key.clone()));
+        let job = parked.and_then(|jobs| {
+            // Each step skips the jobs of one tenant and priority.
+            let next = |(level, tenant, ..): &&ParkedEntry| {
+                jobs.range((*level, tenant.clone(), u64::MAX, u64::MAX)..).next()
+            };
+            jobs.last().filter(|job| job.0.0 < below)?;
+            std::iter::successors(jobs.first(), next).find(|job| job.0.0 < below)
+        });
+        Ok(job.map(|job| self.table.parked_job(&wake.key, job)))
+    }
+
+    fn replace_lower(&mut self, wake: &Wake, turns: Option<LowerTurns>) -> Option<LowerTurns> {
+        self.table.planner.key_rounds.replace_lower(&wake.lane, &wake.key, turns)
     }
 
     fn replace_round(

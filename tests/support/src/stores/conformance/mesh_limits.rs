@@ -9,6 +9,7 @@ use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Reco
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::limits::pauses::PauseChange;
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use meshwork_protocol::store::*;
 
@@ -121,6 +122,36 @@ pub(super) async fn permits_go_to_inserted_jobs_by_priority_then_age(t: Subject)
         insert(&t.store, &a, vec![job(1, 0, "b"), job(2, 0, "a"), job(3, -1, "a"), job(4, 9, "b")])
             .await;
         assert_eq!(take(&t, &a).await, [base + 1, base + 4]);
+    }
+}
+
+pub(super) async fn flood_at_a_limit_key_starves_no_lower_priority_and_no_tenant(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let streams = [(5, "a"), (5, "b"), (0, "a"), (0, "b"), (-5, "a")];
+    for (base, limit) in [(0, at_once(1)), (1_000, Limit::new().rate(1, Duration::from_secs(1)))] {
+        let key = base.to_string();
+        set_limit(&t, &*key, Some(limit)).await;
+        let job = |n: u64| {
+            let (priority, tenant) = streams[n as usize % streams.len()];
+            with_key(JobSpec { priority, ..of_tenant(base + n, tenant) }, &key)
+        };
+        store(&t, (0..250).map(job)).await;
+        let mut starts = [0; 5];
+        for _ in 0..56 {
+            let [n] = numbers(&run(&t, &a, 4).await)[..] else {
+                panic!("the limit admits one job")
+            };
+            starts[n as usize % streams.len()] += 1;
+            assert_eq!(finish(&t.store, vec![succeeded(n, 1)]).await, [true]);
+            t.clock.advance(Duration::from_secs(1));
+        }
+        let (highest, lower) = starts.split_at(2);
+        assert!(
+            highest.iter().all(|it| *it >= 20) && lower.iter().all(|it| *it >= 2),
+            "{starts:?}"
+        );
+        let change = PauseChange::UntilResumed;
+        ask(&t.store, PauseGate::key(&key, change)).await.unwrap();
     }
 }
 

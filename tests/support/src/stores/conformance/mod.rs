@@ -441,6 +441,7 @@ cases! {
     mesh_limits {
         concurrency_limit_applies_across_all_nodes_without_delaying_unrelated_jobs,
         permits_go_to_inserted_jobs_by_priority_then_age,
+        flood_at_a_limit_key_starves_no_lower_priority_and_no_tenant,
         limit_key_gets_the_limit_of_the_most_specific_pattern_that_matches_it,
         a_default_limit_never_replaces_one_set_at_run_time,
         permit_is_freed_whenever_its_job_is_no_longer_claimed_or_running,

@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 
 use super::{GatedClaim, GatedJobs, Wake, opens_at};
+use crate::store::bounds::LOWER_EVERY;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::gates::matching::Names;
 use crate::store::limits::gates::order::ParkedJob;
 use crate::store::limits::gates::savings::Saving;
 use crate::store::limits::rules::LimitScope;
-use crate::store::limits::turns::KeyRound;
+use crate::store::limits::turns::{KeyRound, LowerTurns};
 
 /// The maximum number of a limit key's parked jobs that one claim skips because their tenants are
 /// at a limit.
@@ -124,10 +125,22 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let before = self.store.replace_round(wake, priority, None);
         let listed = firsts.len();
         let is_cut_short = firsts[..listed - 1].iter().map(|it| it.cost).sum::<u64>() > tokens;
-        let (jobs, after) = self.in_turn(wake, before.clone(), firsts, max, tokens)?;
+        let (mut jobs, mut after) = self.in_turn(wake, before.clone(), firsts, max, tokens)?;
+        let lower_before = self.store.replace_lower(wake, None);
+        let (lower_job, lower_after) = self.lower_turn(wake, priority, lower_before.clone())?;
+        if let Some(lower_job) = lower_job {
+            jobs.retain(|it| it.job != lower_job.job);
+            jobs.insert(0, lower_job);
+            jobs.truncate(max);
+            // Otherwise the same tenant might lose its turn in every round.
+            after.clone_from(&before);
+        }
         let mut turn = self.fitting(gate, &jobs);
         turn.has_more = is_cut_short || listed > turn.unparked;
-        self.store.replace_round(wake, priority, if turn.unparked > 0 { after } else { before });
+        let (round, lower) =
+            if turn.unparked > 0 { (after, lower_after) } else { (before, lower_before) };
+        self.store.replace_round(wake, priority, round);
+        self.store.replace_lower(wake, lower);
         if let (Some(at), Some(first)) = (gate, jobs.first()) {
             let tokens = self.meter.readings[at].need(first.cost);
             if tokens > 1 || turn.unparked == 0 {
@@ -179,6 +192,32 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             jobs,
             turn.and_then(|(next, round)| round.after_turn(&next, self.except.weight(&next))),
         ))
+    }
+
+    /// Returns the job below the priority `highest` with which the next turn begins, if any, and the
+    /// `turns` after that turn.
+    fn lower_turn(
+        &self,
+        wake: &Wake,
+        highest: i16,
+        turns: Option<LowerTurns>,
+    ) -> Result<(Option<ParkedJob>, Option<LowerTurns>), S::Error> {
+        let Some(mut job) = self.store.parked_below(wake, highest)? else {
+            return Ok((None, None));
+        };
+        let LowerTurns { waited, last } = turns.unwrap_or_default();
+        if waited + 1 < LOWER_EVERY {
+            return Ok((None, Some(LowerTurns { waited: waited + 1, last })));
+        }
+        if let Some((priority, tenant)) = last.filter(|(priority, _)| *priority < highest) {
+            let after = Some((priority, &tenant));
+            job = match self.store.parked(&wake.lane, &wake.key, after, 1, u64::MAX)?.pop() {
+                Some(next) => next,
+                None => self.store.parked_below(wake, priority)?.unwrap_or(job),
+            };
+        }
+        let last = Some((job.job.0.0, job.tenant.clone()));
+        Ok((Some(job), Some(LowerTurns { waited: 0, last })))
     }
 
     /// Counts how many of the first `jobs` the rate of `gate` has tokens for.

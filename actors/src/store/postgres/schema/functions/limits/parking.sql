@@ -166,22 +166,31 @@ CREATE OR REPLACE FUNCTION meshwork.parked_jobs(b meshwork.backlog) RETURNS SETO
     WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
 $$;
 
--- Lists the first jobs of a backlog in the order of a turn: up to `most` each of the tenant `served`, of the tenants after it, of
--- those before it, and of the priorities below `level`.
-CREATE OR REPLACE FUNCTION meshwork.in_turn(b meshwork.backlog, level smallint, served text, most integer)
+-- Lists the first jobs of a backlog in the order of a turn: `lower_job`, and up to `most` each of the tenant `served`, of the
+-- tenants after it, of those before it, and of the priorities below `level`.
+CREATE OR REPLACE FUNCTION meshwork.in_turn(b meshwork.backlog, level smallint, served text, lower_job uuid, most integer)
 RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant = served ORDER BY s.due_ms, s.seq LIMIT most)
+    (SELECT * FROM ONLY meshwork.job_states s WHERE s.id = lower_job)
+    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant = served ORDER BY s.due_ms, s.seq LIMIT most)
     UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant > served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
     UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant < served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
-    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most)
+    UNION ALL (
+        SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < level AND s.id IS DISTINCT FROM lower_job
+        ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most
+    )
 $$;
 
 -- Finds the highest priority of a backlog and the tenant whose turn it is. `round` is that priority's entry in
--- `key_rounds`, or a new one if that is over. `store::limits::turns` in `meshwork-protocol` is the specification.
-CREATE OR REPLACE FUNCTION meshwork.next_turn(b meshwork.backlog, key_rounds jsonb, OUT round jsonb, OUT level smallint, OUT served text)
-LANGUAGE plpgsql {INDEX_ORDER} AS $$
+-- `key_rounds`, or a new one if that is over. `lower_job` is the job of a lower priority with which the turn begins, if any.
+-- `lower_turns` is the backlog's `LowerTurns` after the turn, as [waited, priority, tenant]. `store::limits::turns` in
+-- `meshwork-protocol` is the specification.
+CREATE OR REPLACE FUNCTION meshwork.next_turn(
+    b meshwork.backlog, key_rounds jsonb, OUT round jsonb, OUT level smallint, OUT served text, OUT lower_job uuid, OUT lower_turns jsonb
+) LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     successor text;
+    last_level smallint;
+    last_tenant text;
 BEGIN
     SELECT s.priority, s.tenant INTO level, served FROM meshwork.parked_jobs(b) s ORDER BY s.priority DESC, s.tenant LIMIT 1;
     round := key_rounds -> (b.lane || ' ' || level || ' ' || b.key);
@@ -193,6 +202,27 @@ BEGIN
     IF successor IS NULL THEN
         SELECT jsonb_build_array('', s.tenant, 0) INTO round FROM meshwork.parked_jobs(b) s WHERE s.priority = level ORDER BY s.tenant DESC LIMIT 1;
     END IF;
+    SELECT s.id INTO lower_job FROM meshwork.parked_jobs(b) s WHERE s.priority < level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1;
+    IF lower_job IS NULL THEN
+        RETURN;
+    END IF;
+    lower_turns := coalesce(key_rounds -> (b.lane || ' lower ' || b.key), '[0]');
+    IF (lower_turns -> 0)::integer + 1 < {LOWER_EVERY} THEN
+        lower_job := NULL;
+        lower_turns := jsonb_set(lower_turns, '{0}', to_jsonb((lower_turns -> 0)::integer + 1));
+        RETURN;
+    END IF;
+    last_level := (lower_turns -> 1)::smallint;
+    last_tenant := lower_turns ->> 2;
+    IF last_level < level THEN
+        lower_job := coalesce((
+            SELECT s.id FROM meshwork.parked_jobs(b) s WHERE s.priority = last_level AND s.tenant > last_tenant
+            ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1
+        ), (
+            SELECT s.id FROM meshwork.parked_jobs(b) s WHERE s.priority < last_level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1
+        ), lower_job);
+    END IF;
+    SELECT jsonb_build_array(0, s.priority, s.tenant) INTO lower_turns FROM ONLY meshwork.job_states s WHERE s.id = lower_job;
 END $$;
 
 -- Returns what remains of a round after a turn of `tenant`. The planner inlines this.
@@ -236,7 +266,7 @@ BEGIN
             SELECT g FROM (
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
                     SELECT DISTINCT s.tenant, s.queue
-                    FROM meshwork.next_turn(b, gating.key_rounds) t, meshwork.in_turn(b, t.level, t.served, 257) s
+                    FROM meshwork.next_turn(b, gating.key_rounds) t, meshwork.in_turn(b, t.level, t.served, t.lower_job, 257) s
                 ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
@@ -264,7 +294,7 @@ BEGIN
                     (me.limit_scopes & {HAS_PAUSES} > 0 AND meshwork.pause_end(1, s.tenant) > me.steady_ms) IS TRUE AS is_paused FROM (
                         SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue,
                             s.seq, coalesce((s.limit_costs -> b.key)::integer, 1) AS cost
-                        FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.jobs + 256) s
+                        FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.lower_job, b.jobs + 256) s
                     ) s
                     WHERE NOT b.is_gated OR (
                         skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
@@ -296,8 +326,12 @@ BEGIN
         SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round,
             NULL::meshwork.saving AS saving
         FROM firsts f GROUP BY f.handler, f.priority, f.tenant
-        UNION ALL SELECT b.lane || ' ' || b.level || ' ' || b.key, NULL, NULL, NULL, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served)), NULL
-        FROM b WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
+        UNION ALL SELECT b.lane || ' ' || v.part || ' ' || b.key, NULL, NULL, NULL, v.round, NULL FROM b CROSS JOIN LATERAL (
+            -- The round does not advance in a turn of a lower priority, or the same tenant might lose its turn in every round.
+            SELECT b.level::text, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served)) WHERE b.lower_job IS NULL
+            UNION ALL SELECT 'lower', b.lower_turns WHERE b.lower_turns IS NOT NULL OR gating.key_rounds ? (b.lane || ' lower ' || b.key)
+        ) v(part, round)
+        WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
         UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ROW(
             t.key, t.handler, CASE WHEN t.is_closed THEN 0 ELSE t.need END,
             CASE WHEN t.fits THEN me.steady_ms ELSE t.ready_ms END + {WAKE_FALLBACK_MS}, ARRAY[-t.priority::bigint, t.due_ms, t.seq]
