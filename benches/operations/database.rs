@@ -1,8 +1,9 @@
-//! Fills a store with a history of jobs. It writes the tables directly, because running 10,000,000 jobs
+//! Fills a store with a history of jobs. It writes the tables directly, because running 20,000,000 jobs
 //! would take far longer than the measurements.
 //!
 //! Of every 100 jobs, 89 have succeeded, 10 are due in the paused queue `exports`, and one is dead. Each
-//! fill begins with the dead jobs for the bulk actions, in the paused queue `imports`.
+//! fill begins with the dead jobs for the bulk actions, in the paused queue `imports`. The tenant `large` has a
+//! third of the jobs, and `rare` one in 500,000.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn history(schema: &str, bulk_until: u64) -> String {
     let finished_ms = unix_ms() - 600_000;
     format!(
         "SELECT r.*, h.seq AS lane, n.seq AS node, {finished_ms} + i / 100 AS at_ms,
-            'tenant-' || (i % 997) AS tenant,
+            CASE WHEN i % 500000 = 2 THEN 'rare' WHEN i % 3 = 0 THEN 'large' ELSE 'tenant-' || (i % 997) END AS tenant,
             '{{\"customer\":\"customer-' || (i % 100003) || '\",\"order\":' || i ||
                 ',\"note\":\"deliver to the back door, and ring twice if nobody answers\"}}' AS arguments,
             CASE state WHEN 6 THEN 'order ' || i || ': the partner returned status ' || (500 + i % 3) END AS error
@@ -41,18 +42,33 @@ fn history(schema: &str, bulk_until: u64) -> String {
 
 /// Inserts the rows of `history` into both tables of jobs. `id` is an expression for a job's id.
 /// `state_key` holds the names and the values of the columns that identify a row of `job_states`.
-fn inserts(schema: &str, id: &str, state_key: (&str, &str), overriding: &str) -> String {
+/// `successes` is the table for the states of succeeded jobs.
+fn inserts(
+    schema: &str,
+    id: &str,
+    state_key: (&str, &str),
+    overriding: &str,
+    successes: &str,
+) -> String {
     let (key, key_value) = state_key;
+    let states = |table: &str, condition: &str| {
+        format!(
+            "INSERT INTO {schema}{table}
+                ({key}, state, affinity, priority, due_ms, due_by, owner, token, attempts, finished_ms, error, handler, tenant)
+            {overriding} SELECT {key_value}, state, node, 0, at_ms, 0, CASE WHEN state > 1 THEN node END, 1,
+                CASE WHEN state > 1 THEN 1 ELSE 0 END, CASE WHEN state > 1 THEN at_ms END, error, lane, tenant
+            FROM history WHERE {condition};"
+        )
+    };
+    let states = match successes {
+        "job_states" => states(successes, "true"),
+        _ => states("job_states", "state <> 4") + &states(successes, "state = 4"),
+    };
     format!(
         "INSERT INTO {schema}jobs
             (seq, id, handler, arguments, tenant, priority, run_at_ms, max_attempts, pinned, origin, enqueued_ms, queue)
         {overriding} SELECT i, {id}, 'call', arguments, tenant, 0, 0, 3, false, 'a', at_ms, nullif(queue, 'default')
-        FROM history;
-        INSERT INTO {schema}job_states
-            ({key}, state, affinity, priority, due_ms, due_by, owner, token, attempts, finished_ms, error, handler, tenant)
-        {overriding} SELECT {key_value}, state, node, 0, at_ms, 0, CASE WHEN state > 1 THEN node END, 1,
-            CASE WHEN state > 1 THEN 1 ELSE 0 END, CASE WHEN state > 1 THEN at_ms END, error, lane, tenant
-        FROM history;"
+        FROM history; {states}"
     )
 }
 
@@ -132,7 +148,7 @@ impl Database {
                     {} COMMIT; PRAGMA wal_checkpoint(TRUNCATE);",
                     lanes(""),
                     history("", first + bulk_jobs - 1),
-                    inserts("", "unhex(printf('%032x', i))", ("seq", "i"), ""),
+                    inserts("", "unhex(printf('%032x', i))", ("seq", "i"), "", "job_states"),
                 );
                 file.execute_batch(&script).expect("the jobs are inserted");
             }
@@ -145,12 +161,11 @@ impl Database {
                     CREATE TEMP VIEW history AS WITH numbers (i) AS
                         (SELECT generate_series({first}::bigint, {last})) {};
                     {}
-                    SELECT meshwork.move_successes(ARRAY(SELECT id FROM ONLY meshwork.job_states));
                     SELECT setval(pg_get_serial_sequence(name, 'seq'), {last})
                     FROM unnest(ARRAY['meshwork.jobs', 'meshwork.job_states']) name;",
                     lanes("meshwork."),
                     history("meshwork.", first + bulk_jobs - 1),
-                    inserts("meshwork.", id, state_key, "OVERRIDING SYSTEM VALUE"),
+                    inserts("meshwork.", id, state_key, "OVERRIDING SYSTEM VALUE", "successes"),
                 );
                 // Vacuum now, or autovacuum would run during the measurements.
                 for script in [&script, "VACUUM ANALYZE", "CHECKPOINT"] {

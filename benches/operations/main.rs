@@ -2,9 +2,9 @@
 //! much a bulk action delays other jobs.
 //!
 //! Run with `cargo bench --bench operations [-- NAME.. --quick --json]`. The names choose stores
-//! (`sqlite`, `postgres`), sizes (`1m`, `10m`) and parts (`reads`, `bulk`, `viewers`, `pages`); the default
+//! (`sqlite`, `postgres`), sizes (`1m`, `20m`) and parts (`reads`, `bulk`, `viewers`, `pages`); the default
 //! is all of each. `pages` has a store of its own, with 1,000,000 actors and as many waiting flows.
-//! `--quick` shrinks the run to a smoke test. A full run needs 10 GB of disk space.
+//! `--quick` shrinks the run to a smoke test. A full run needs 15 GB of disk space.
 
 mod bulk;
 mod cluster;
@@ -26,7 +26,7 @@ type Create = fn() -> Database;
 
 const STORES: [(&str, Create); 2] =
     [("sqlite", Database::sqlite), ("postgres", Database::postgres)];
-const SIZES: [(&str, u64); 2] = [("1m", 1_000_000), ("10m", 10_000_000)];
+const SIZES: [(&str, u64); 2] = [("1m", 1_000_000), ("20m", 20_000_000)];
 const PARTS: [(&str, ()); 4] = [("reads", ()), ("bulk", ()), ("viewers", ()), ("pages", ())];
 
 /// The figures for one size of one store.

@@ -17,6 +17,9 @@ const REQUESTS: &[&str] = &[
     "jobs?status=dead&tenant=tenant-42",
     "jobs?status=dead&error=status%20502",
     "jobs?status=dead&queue=imports",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20",
+    "jobs?tenant=rare&top_level=true&newest_first=true&limit=20",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=dead",
     "jobs?arguments=no-such-customer",
     "jobs/count?status=due&queue=exports",
     "jobs/groups",
@@ -54,8 +57,8 @@ pub(crate) async fn time(
     values: &[(&str, String)],
 ) -> Vec<Read> {
     println!(
-        "{:<40}{:>11}{:>12}{:>9}{:>16}",
-        "GET", "median ms", "slowest ms", "partial", "slowest job ms"
+        "{:>11}{:>12}{:>9}{:>16}  GET",
+        "median ms", "slowest ms", "partial", "slowest job ms"
     );
     let mut reads = Vec::new();
     for &request in requests {
@@ -82,7 +85,7 @@ pub(crate) async fn time(
         };
         let Read { median_ms, slowest_ms, is_partial, slowest_job_ms, .. } = read;
         println!(
-            "{request:<40}{median_ms:>11.1}{slowest_ms:>12.1}{is_partial:>9}{slowest_job_ms:>16.1}"
+            "{median_ms:>11.1}{slowest_ms:>12.1}{is_partial:>9}{slowest_job_ms:>16.1}  {request}"
         );
         reads.push(read);
     }
