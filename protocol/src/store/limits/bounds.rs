@@ -21,8 +21,8 @@ pub const RESUMING_VISITS_MAX: usize = 16;
 /// The maximum number of priorities at which one claim searches for held flows.
 pub const RESUMING_LEVELS_MAX: usize = 8;
 
-/// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
-/// example because they were cancelled.
+/// The time after which a limit key is checked again if it has unparked jobs or saves tokens for one,
+/// because those jobs may never start.
 pub const WAKE_FALLBACK_MS: u64 = 1_000;
 
 /// A fast rate limit accumulates tokens for this many microseconds before it wakes nodes, so that

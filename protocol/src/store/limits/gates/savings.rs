@@ -2,8 +2,8 @@
 //!
 //! A limit key *saves* tokens for the parked job whose turn it is. Jobs that come later by priority and
 //! age may use only the tokens beyond that. Each lane of a key has at most one saving, which is stored
-//! with its wake. A saving ends when its job is claimed or waits for another gate, and otherwise
-//! shortly after its tokens are there.
+//! with its wake. A saving ends when its job is claimed or waits for another gate. Claims renew it
+//! every second, and it expires if they do not.
 
 use super::order::JobSortKey;
 use crate::job::queue::HandlerQueue;

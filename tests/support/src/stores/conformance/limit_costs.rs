@@ -62,7 +62,7 @@ pub(super) async fn start_takes_its_cost_from_the_rate_of_each_key(t: Subject) {
     assert_eq!(numbers(&first), [1, 2]);
     assert_eq!(first[0].spec.terms, job(1).terms);
     assert_eq!(waits(&t, 30).await, waits_for("largé"));
-    assert_eq!(due_in(&t).await, Some(2 * SECOND));
+    assert_eq!(due_in(&t).await, Some(SECOND), "the saving is renewed");
 
     store(&t, (31..=40).map(|n| with_key(spec(n), "small"))).await;
     assert_eq!(
@@ -149,6 +149,53 @@ pub(super) async fn tokens_saved_for_a_cancelled_job_go_to_the_next_jobs(t: Subj
     assert_eq!(started_after(&t, &a, 1).await, NONE);
     cancel(&t, [2]).await;
     assert_eq!(started_after(&t, &a, 5).await, [3, 4, 5, 6, 7, 8]);
+}
+
+/// Makes `key` save for the job `base + 2` in `queue`. The key has three tokens, and gains the other
+/// three within three hours.
+async fn save_for_hours(t: &Subject, owner: &Owner, base: u64, key: &str, queue: &str) {
+    set_limit(t, key, Some(Limit::new().rate(1, 3_600 * SECOND).burst(6))).await;
+    let job = |(n, cost)| with_costs(in_queue(base + n, queue), [(key, cost)]);
+    store(t, [(1, 3), (2, 6)].map(job)).await;
+    assert_eq!(started_after(t, owner, 0).await, [base + 1], "{key}");
+}
+
+/// Returns the jobs that start in the next `seconds`, if the node claims only when the store tells it to.
+async fn started_within(t: &Subject, owner: &Owner, seconds: u32) -> Vec<u64> {
+    let mut jobs = Vec::new();
+    for _ in 0..seconds {
+        t.clock.advance(SECOND);
+        if due_in_of(t, owner.node.as_str()).await == Some(Duration::ZERO) {
+            jobs.extend(drain(t, owner).await);
+        }
+    }
+    numbers(&jobs)
+}
+
+pub(super) async fn saving_ends_within_two_seconds_once_its_job_cannot_start(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let cases = [(0, "mail", "cancel"), (10, "video", "cancel"), (20, "video", "pause")];
+    for (base, queue, end) in cases {
+        let key = format!("{queue}/{end}");
+        save_for_hours(&t, &a, base, &key, queue).await;
+        store(&t, (3..=5).map(|n| with_key(in_queue(base + n, "mail"), &key))).await;
+        assert_eq!(started_within(&t, &a, 5).await, NONE, "{key}");
+        match end {
+            "cancel" => _ = cancel(&t, [base + 2]).await,
+            _ => _ = set_paused(&t, queue, true).await,
+        }
+        assert_eq!(started_within(&t, &a, 2).await, [base + 3, base + 4, base + 5], "{key}");
+    }
+}
+
+pub(super) async fn urgent_job_gets_saved_tokens_within_a_second(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    save_for_hours(&t, &a, 0, "k", "mail").await;
+    let urgent = |n| JobSpec { priority: 1, ..in_queue(n, "mail") };
+    for (n, job) in [(3, with_key(urgent(3), "k")), (4, with_costs(urgent(4), [("k", 2)]))] {
+        store(&t, [job]).await;
+        assert_eq!(started_within(&t, &a, 1).await, [n]);
+    }
 }
 
 pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: Subject) {

@@ -424,6 +424,8 @@ cases! {
         job_holds_one_permit_of_each_key_or_none,
         cheap_jobs_do_not_starve_a_costly_one,
         tokens_saved_for_a_cancelled_job_go_to_the_next_jobs,
+        saving_ends_within_two_seconds_once_its_job_cannot_start,
+        urgent_job_gets_saved_tokens_within_a_second,
         customer_at_its_own_limit_does_not_hold_up_a_shared_key,
         cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid,
         pausing_any_key_of_a_job_holds_it,

@@ -229,8 +229,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ParkedJob { job, cost, .. } in jobs {
             let ahead = turn.tokens + reading.saved_before(*job);
             if !reading.has_tokens(ahead, *cost) {
+                // The job may be cancelled or overtaken long before its tokens are there.
+                let ready_ms = reading.tokens_at(ahead, *cost, self.now_ms);
                 turn.ready_ms =
-                    (turn.unparked == 0).then(|| reading.tokens_at(ahead, *cost, self.now_ms));
+                    (turn.unparked == 0).then_some(ready_ms.min(self.now_ms + WAKE_FALLBACK_MS));
                 break;
             }
             (turn.unparked, turn.tokens) = (turn.unparked + 1, turn.tokens + cost);

@@ -334,7 +334,8 @@ BEGIN
         WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
         UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ROW(
             t.key, t.handler, CASE WHEN t.is_closed THEN 0 ELSE t.need END,
-            CASE WHEN t.fits THEN me.steady_ms ELSE t.ready_ms END + {WAKE_FALLBACK_MS}, ARRAY[-t.priority::bigint, t.due_ms, t.seq]
+            CASE WHEN t.fits THEN me.steady_ms ELSE least(t.ready_ms, me.steady_ms + {WAKE_FALLBACK_MS}) END + {WAKE_FALLBACK_MS},
+            ARRAY[-t.priority::bigint, t.due_ms, t.seq]
         )::meshwork.saving FROM turns t WHERE t.nth = 1 AND t.has_rate AND (t.need > 1 OR NOT t.fits)
     LOOP
         IF r.area IS NULL THEN
@@ -363,8 +364,8 @@ END $$;
 -- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
 -- backlog of a paused key rests until the pause ends.
 --
--- Nodes claim again when a saving has its tokens. They also do after a job with costs has joined or left a backlog, so that
--- the key saves for its next job.
+-- Nodes claim again when a saving has its tokens, or after a second to renew it. They also do after a job with costs has
+-- joined or left a backlog, so that the key saves for its next job.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
@@ -408,10 +409,8 @@ BEGIN
         CROSS JOIN LATERAL (
             SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed,
                 m.room > 0 AND b.has_changed AND gating.has_costs AS is_undecided,
-                CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN least(
-                    -- The jobs for which tokens are reserved or saved may never start.
-                    v.until_ms - {WAKE_FALLBACK_MS}, CASE WHEN m.unstarted > 0 OR m.tokens >= v.tokens THEN now_ms + {WAKE_FALLBACK_MS} END
-                ) END AS ready_ms
+                CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN v.until_ms - {WAKE_FALLBACK_MS}
+                END AS ready_ms
         ) n
         -- Another claim may just have deleted the pause, because it has ended.
         CROSS JOIN LATERAL (SELECT CASE WHEN g.concurrency = 0 THEN coalesce(meshwork.pause_end(0, b.key), 0) END AS end_ms) p
@@ -420,7 +419,10 @@ BEGIN
         SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
             SELECT count(*) = 1 AND bool_and(
                 w.rules = me.limits_version AND w.check_ms = b.check_ms AND w.full_at IS NOT DISTINCT FROM b.full_at
-                AND (w.saved_until_ms, w.saved_for) IS NOT DISTINCT FROM (b.saved_until_ms, b.saved_for)
+                AND w.saved_for IS NOT DISTINCT FROM b.saved_for AND (
+                    w.saved_until_ms IS NOT DISTINCT FROM b.saved_until_ms
+                    OR w.saved_until_ms BETWEEN now_ms + {WAKE_FALLBACK_MS} + 1 AND b.saved_until_ms
+                ) IS TRUE
                 AND (w.wake_ms IS NOT DISTINCT FROM b.wake_ms OR w.wake_ms BETWEEN now_ms + 1 AND b.wake_ms) IS TRUE
             ) FROM (SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane LIMIT 2) w
         ) IS NOT TRUE
