@@ -9,6 +9,10 @@
 //! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when
 //! to unpark some of them. A job with several limit keys is parked at one that has refused it, and
 //! takes nothing from the others.
+//!
+//! An unparked job may be refused by another of its keys, and move there. If that key is
+//! [narrower](Rules::width), the first key goes on to its next job at once. Otherwise it *rests* for a
+//! second, or two busy keys would pass a whole backlog back and forth for each start.
 
 mod held_flows;
 mod unparking;
@@ -151,6 +155,7 @@ pub fn claim<S: GatedJobs>(
         closed: BTreeSet::new(),
         wakes: BTreeMap::new(),
         passed_over: BTreeSet::new(),
+        resting: BTreeSet::new(),
         rivals: Rivals::default(),
         taken: Vec::new(),
         bytes: 0,
@@ -179,8 +184,10 @@ struct GatedClaim<'a, S> {
     closed: BTreeSet<HandlerQueue>,
     /// The recheck times (wakes) to store, by lane and limit key.
     wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
-    /// The gates of the limit keys whose room a job has left unused, because it waits for another key.
+    /// The gates of the limit keys whose room a job has left unused, because it waits for a narrower key.
     passed_over: BTreeSet<usize>,
+    /// Like `passed_over`, for the jobs that wait for a key that is not narrower.
+    resting: BTreeSet<usize>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
     /// The size of the taken jobs' arguments.
@@ -321,7 +328,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for other in gates.iter().map(|it| it.gate).filter(|other| *other != gate) {
             self.end_savings(other, |saving| saving.job.2 == seq)?;
             let is_key = |at: usize| self.meter.readings[at].gate.0 == LimitScope::Key;
-            self.passed_over.extend((is_key(gate) && is_key(other)).then_some(other));
+            if is_key(gate) && is_key(other) {
+                let is_narrower = self.meter.width(gate) < self.meter.width(other);
+                (if is_narrower { &mut self.passed_over } else { &mut self.resting }).insert(other);
+            }
         }
         let lane = HandlerQueue::of(job);
         self.note_wake(lane.clone(), gate);

@@ -192,6 +192,19 @@ impl Rules {
         (limit.concurrency.is_some() || limit.rate.is_some()).then_some(limit)
     }
 
+    /// Returns how much a limit key lets through: the tokens per day, assuming that a job holds a
+    /// permit for a second, and then the jobs at once. A key that jobs share is normally *wider* than
+    /// their other keys. A key that only a pause can close is the narrowest.
+    pub(super) fn width(&self, key: &str) -> Option<(u128, u32)> {
+        let Limit { concurrency, rate, burst, .. } =
+            self.scopes[LimitScope::Key as usize].matching(key)?.limit;
+        let permits = concurrency.map(|jobs| (jobs, 1_000));
+        let rates = rate.map(|(tokens, per)| (tokens, per.as_millis().max(1))).into_iter();
+        let daily = rates.chain(permits).map(|(n, per_ms)| u128::from(n) * 86_400_000 / per_ms);
+        let burst = rate.map(|(tokens, _)| burst.unwrap_or(tokens));
+        daily.min().zip(concurrency.into_iter().chain(burst).min())
+    }
+
     /// Returns the target of the rule that applies to a name.
     pub fn target(&self, scope: LimitScope, name: &str) -> Option<&LimitTarget> {
         self.scopes[scope as usize].matching(name).map(|rule| &rule.target)

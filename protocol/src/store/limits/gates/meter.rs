@@ -162,6 +162,11 @@ impl<'a> Meter<'a> {
         Ok(charges)
     }
 
+    /// Returns the [width](Rules::width) of a limit key's gate.
+    pub(super) fn width(&self, gate: usize) -> Option<(u128, u32)> {
+        self.rules.width(&self.readings[gate].gate.1)
+    }
+
     fn position(&mut self, scope: LimitScope, name: &str, limit: Limit) -> usize {
         let positions = &mut self.positions[scope as usize];
         positions.get(name).copied().unwrap_or_else(|| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::inspect::census::{CensusPart, ListLanes, ScanJobs};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::limits::pauses::PauseChange;
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope};
@@ -209,6 +210,79 @@ pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: S
     assert_eq!(started_after(&t, &a, 3).await, [2]);
     assert_eq!(started_after(&t, &a, 3).await, [10]);
     assert_eq!(waits(&t, 9).await, waits_for("customer/a"));
+}
+
+/// Returns the number of jobs that are parked at `key`.
+async fn parked_at(t: &Subject, key: &str) -> u64 {
+    let lanes = ask(&t.store, ListLanes { after: None }).await.unwrap();
+    let scan = ScanJobs { part: CensusPart::Parked, lanes, max: 100_000, by_tenant: false };
+    let tallies = ask(&t.store, scan).await.unwrap();
+    tallies.iter().filter(|it| it.limit_key.as_deref() == Some(key)).map(|it| it.jobs).sum()
+}
+
+/// Runs a customer's backlog for 30 s, while three other tenants keep the provider's key saturated.
+/// Bounds the claims, and the jobs that move between the two keys, each of which is written twice.
+async fn check_work_per_start(t: Subject, customer: Limit) {
+    const BACKLOG: u64 = 3_000;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "customer", Some(customer)).await;
+    set_limit(&t, "provider", Some(Limit::new().rate(400_000, 60 * SECOND).burst(50_000))).await;
+    store(&t, [with_costs(spec(0), [("customer", 20), ("provider", 50_000)])]).await;
+    let mut running = drain(&t, &a).await;
+    let job = |n| with_costs(spec(n), [("customer", 1), ("provider", 3_000)]);
+    let other = |n| with_costs(of_tenant(n, &format!("t{}", n % 3)), [("provider", 3_000)]);
+    store(&t, (1..=BACKLOG).map(job).chain((BACKLOG + 1..BACKLOG + 100).map(other))).await;
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    let mut parked = parked_at(&t, "customer").await;
+    assert_eq!(parked, BACKLOG);
+
+    let (mut claims, mut moves, mut starts, mut own_starts) = (0, 0, 0, 0);
+    for _ in 0..60 {
+        complete(&t, &std::mem::take(&mut running)).await;
+        t.clock.advance(SECOND / 2);
+        loop {
+            running.extend(run(&t, &a, 16).await);
+            let before = std::mem::replace(&mut parked, parked_at(&t, "customer").await);
+            (claims, moves) = (claims + 1, moves + before.abs_diff(parked));
+            assert!(claims <= 300, "{claims} claims for {starts} starts");
+            if due_in(&t).await != Some(Duration::ZERO) {
+                break;
+            }
+        }
+        starts += running.len();
+        own_starts += numbers(&running).iter().filter(|n| **n <= BACKLOG).count() as u64;
+    }
+    let counts = format!("{claims} claims, {moves} moves, {own_starts} of {starts} starts");
+    assert!(starts >= 60 && own_starts >= 8, "{counts}");
+    assert!(claims <= 4 * starts && moves <= 8 * own_starts, "{counts}");
+}
+
+pub(super) async fn backlog_between_two_rates_costs_little_work_per_start(t: Subject) {
+    check_work_per_start(t, Limit::new().rate(20, 60 * SECOND)).await;
+}
+
+pub(super) async fn backlog_between_a_concurrency_and_a_rate_costs_little_work_per_start(
+    t: Subject,
+) {
+    check_work_per_start(t, Limit::new().concurrency(1)).await;
+}
+
+pub(super) async fn key_passes_one_turn_per_second_to_a_key_that_is_not_narrower(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, key, other, width) in [(0, "k", "wider", 5), (10, "l", "equal", 1)] {
+        set_limit(&t, key, at_once(1)).await;
+        set_limit(&t, other, at_once(width)).await;
+        store(&t, [with_key(spec(base), key)]).await;
+        let first = drain(&t, &a).await;
+        store(&t, (1..=3).map(|n| with_costs(spec(base + n), [(key, 1), (other, 1)]))).await;
+        store(&t, [with_key(spec(base + 4), key)]).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{other}");
+        assert!(pause(&t, LimitScope::Key, other, PauseChange::UntilResumed).await);
+        complete(&t, &first).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{other}");
+        assert_eq!(started_within(&t, &a, 2).await, NONE, "{other}");
+        assert_eq!(started_within(&t, &a, 1).await, [base + 4], "{other}");
+    }
 }
 
 pub(super) async fn cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid(t: Subject) {

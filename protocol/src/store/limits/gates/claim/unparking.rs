@@ -76,7 +76,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     }
 
     /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
-    /// belong to tenants at a limit. Returns whether it unparked any.
+    /// belong to tenants at a limit. Postpones the wakes of resting keys instead. Returns whether it
+    /// unparked any job.
     pub(super) fn unpark_more(
         &mut self,
         backlogs: &mut Vec<ParkedBacklog>,
@@ -84,7 +85,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
         let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
         for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
-            let is_unused = self.meter.readings[gate].room() > 0
+            let has_room = self.meter.readings[gate].room() > 0;
+            if has_room && self.resting.contains(&gate) {
+                self.wakes.entry((wake.lane, wake.key)).or_insert(self.now_ms + WAKE_FALLBACK_MS);
+                continue;
+            }
+            let is_unused = has_room
                 && !self.rivals.contested.contains(&gate)
                 && !self.closed.contains(&wake.lane);
             let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);

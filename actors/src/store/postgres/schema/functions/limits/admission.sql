@@ -180,6 +180,12 @@ BEGIN
         END IF;
         IF is_admitted AND job.is_offered THEN
             result.drawn := result.drawn || ROW(job.limit_key, job.handler)::meshwork.backlog;
+            IF job.has_costs THEN
+                -- The job may have left the backlog of another key, which rests since then.
+                result.drawn := result.drawn || ARRAY(
+                    SELECT ROW((gates[n]).name, job.handler)::meshwork.backlog FROM unnest(job.gates) n WHERE (gates[n]).scope = 0
+                );
+            END IF;
         END IF;
         IF savings <> '{}' THEN
             savings := ARRAY(SELECT v FROM unnest(savings) v WHERE v.place[3] <> job.place[3] OR v.key = waits_at);

@@ -165,7 +165,9 @@ CREATE TYPE meshwork.gating AS (
     -- The savings of those keys.
     savings meshwork.saving[],
     -- Whether the claim has taken or parked a job for which costs or savings mattered.
-    has_costs boolean
+    has_costs boolean,
+    -- The backlogs whose offered jobs have moved to a key that is not narrower.
+    resting meshwork.backlog[]
 );
 
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
@@ -174,7 +176,7 @@ LANGUAGE sql IMMUTABLE AS $$
         pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'key_rounds', '{}'),
         (memory -> 'is_tight' = 'true') IS TRUE,
         '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}',
-        '{}', '{}', '{}', false
+        '{}', '{}', '{}', false, '{}'
     )::meshwork.gating
 $$;
 

@@ -4,7 +4,8 @@
 -- error to keep. Unparking makes it queued, and it is then *offered*: it keeps the 9 until it is
 -- claimed, so that later claims do not unpark further jobs for the same room.
 --
--- A job with several limit keys is parked at one that has refused it, which `limit_key` then names.
+-- A job with several limit keys is parked at one that has refused it, which `limit_key` then names. If
+-- another key refuses it once it is offered, it moves there. Its backlog then rests for a second, unless that key is narrower.
 --
 -- Invariant: a transaction that parks jobs adds a row for their backlog to `limit_wakes`, and one
 -- that deletes such a row adds another if it sees parked jobs. Rows are never updated and need not
@@ -117,7 +118,8 @@ BEGIN
         ) p(id, key, rank) ORDER BY p.id, p.rank, p.key
     ),
     free AS MATERIALIZED (
-        SELECT s.*, p.key FROM places p CROSS JOIN LATERAL (
+        SELECT s.*, p.key, CASE WHEN s.offered_by <> p.key THEN meshwork.width(p.key) < meshwork.width(s.offered_by) END AS is_narrower
+        FROM places p CROSS JOIN LATERAL (
             SELECT s.id, s.handler, s.limit_costs IS NOT NULL AS has_costs, CASE WHEN s.due_by = {PARKED} THEN s.limit_key END AS offered_by
             FROM ONLY meshwork.job_states s WHERE s.id = p.id AND s.state + 0 = {QUEUED} FOR NO KEY UPDATE SKIP LOCKED
         ) s
@@ -128,9 +130,10 @@ BEGIN
         FROM free f WHERE s.id = ANY (ARRAY[f.id])
     )
     SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(f.key, f.handler)::meshwork.backlog),
-        gating.drawn || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE f.offered_by <> f.key),
+        gating.drawn || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE f.is_narrower),
+        gating.resting || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE NOT f.is_narrower),
         gating.has_costs OR bool_or(f.has_costs) IS TRUE
-    INTO gating.moved, gating.grown, gating.drawn, gating.has_costs FROM free f;
+    INTO gating.moved, gating.grown, gating.drawn, gating.resting, gating.has_costs FROM free f;
 END $$;
 
 -- Finds the backlogs in `lanes` whose key may have room: those whose time has come, and those that were added or last
@@ -376,6 +379,7 @@ BEGIN
             CASE WHEN p.end_ms IS NOT NULL THEN p.end_ms
                 WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
                 WHEN n.is_undecided THEN 0
+                WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
                 WHEN n.ready_ms IS NOT NULL AND (gating.is_crowded OR m.unstarted = 0) THEN n.ready_ms
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
@@ -389,8 +393,9 @@ BEGIN
             CASE WHEN p.end_ms IS NOT NULL THEN nullif(p.end_ms, {UNTIL_RESUMED})
                 WHEN n.is_missed AND g.label = ANY (gating.contested) THEN now_ms + {RIVAL_CHECK_MS}
                 WHEN g.label IS NULL OR n.is_missed THEN 0
-                WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN n.is_undecided THEN 0
+                WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
+                WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
             END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for,
             EXISTS (
@@ -398,10 +403,10 @@ BEGIN
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             ) AS has_jobs
         FROM (
-            SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown FROM (
-                SELECT *, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false FROM unnest(gating.drawn)
-                UNION ALL SELECT *, true, true FROM unnest(gating.grown)
-            ) b(key, lane, has_changed, has_grown) GROUP BY 1, 2
+            SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown, bool_or(rests) AS rests FROM (
+                SELECT *, false, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false, false FROM unnest(gating.drawn)
+                UNION ALL SELECT *, true, true, false FROM unnest(gating.grown) UNION ALL SELECT *, false, false, true FROM unnest(gating.resting)
+            ) b(key, lane, has_changed, has_grown, rests) GROUP BY 1, 2
         ) b
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m

@@ -41,3 +41,12 @@ CREATE OR REPLACE FUNCTION meshwork.rule(of_scope integer, name text) RETURNS SE
     )
     LIMIT 1
 $$;
+
+-- Returns how much a limit key lets through. `Rules::width` in `meshwork-protocol` is the specification.
+CREATE OR REPLACE FUNCTION meshwork.width(key text) RETURNS bigint[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN coalesce((
+        SELECT ARRAY[least(l.concurrency * 86400::bigint, l.rate * 86400000::bigint / l.per_ms), least(l.concurrency, coalesce(l.burst, l.rate))]
+        FROM meshwork.rule(0, key) l WHERE l.concurrency IS NOT NULL OR l.rate IS NOT NULL
+    ), '{}');
+END $$;
