@@ -6,6 +6,7 @@ use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::batch::{Batch, Tickets};
 use meshwork_actors::request::enqueue::{Accepted, EnqueueError, Job, Ticket, UntypedEnqueue};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
+use meshwork_actors::store::costs::check_costs;
 use meshwork_protocol::id::JobId;
 use serde::de::DeserializeOwned;
 
@@ -130,14 +131,11 @@ impl MeshHandle {
         self.backend.enqueue(batch).await
     }
 
-    /// Refuses a job whose cost can never fit into the rate of its limit key.
     async fn check_costs(&self, jobs: &[UntypedEnqueue]) -> Result<(), EnqueueError> {
         if jobs.iter().all(|it| it.limit_costs.is_none()) {
             return Ok(());
         }
-        // The box keeps the futures of jobs without costs small.
-        let rules = Box::pin(self.backend.admin()?.limit_rules()).await?;
-        Ok(jobs.iter().flat_map(|it| &it.limit_costs).try_for_each(|it| rules.check_costs(it))?)
+        check_costs(&self.backend.admin()?.store().check_costs, jobs).await
     }
 
     /// Waits until the job has finished, on any node, and returns its outcome.

@@ -54,11 +54,11 @@ use meshwork_protocol::store::nodes::reports::{
 };
 use meshwork_protocol::store::nodes::subscribers::ListSubscribers;
 use meshwork_protocol::store::{
-    Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
-    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListLimits, ListQueues, Lookup, NextDue,
-    NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
-    Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink, Start, StoreError,
-    StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
+    Cancel, CancelledDependants, CheckCosts, CheckRetry, ClaimDue, ClaimsOf, CountJobs,
+    DeclareLeaseEnd, Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListLimits, ListQueues,
+    Lookup, NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap,
+    Register, Release, Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink,
+    Start, StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
 };
 use tokio::sync::oneshot;
 
@@ -415,6 +415,7 @@ store_handle! {
     list_queues: ListQueues,
     set_limit: SetLimit,
     list_limits: ListLimits,
+    check_costs: CheckCosts,
     pause_gate: PauseGate,
     list_pauses: ListPauses,
     set_weight: SetWeight,

@@ -6,6 +6,7 @@
 pub mod bounds;
 pub mod census;
 mod clock;
+pub mod costs;
 mod encrypted;
 pub(crate) mod health;
 mod identities;

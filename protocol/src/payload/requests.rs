@@ -57,7 +57,7 @@ without_payloads! {
     store::RetryJobs, store::CheckRetry, store::CancelledDependants, store::ReadBursts,
     store::NextDue, store::Unserved, store::CountJobs, store::Prune, store::Shrink,
     store::SetPaused, store::WasQueueUsed, store::ListQueues, store::SetLimit, store::ListLimits,
-    store::PauseGate, store::ListPauses, store::SetWeight, store::ListWeights,
+    store::PauseGate, store::ListPauses, store::SetWeight, store::ListWeights, store::CheckCosts,
     store::Identify, store::Register, store::LeaseOf, store::Renew, store::Leases, store::Reap,
     store::DeclareLeaseEnd, store::Retire, store::ClaimsOf, store::HandlersOf,
     store::WriteReport, store::ListNodes, store::ListCrashed, store::ForgetNodes, store::RequestDrain,

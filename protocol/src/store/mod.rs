@@ -64,7 +64,7 @@ pub use self::jobs::schedules::{
 pub use self::jobs::transfer::{Readopt, Release, Retake, Transfer, Transferred};
 pub use self::jobs::update::{CheckUpdate, JobUpdate, UpdateJobs};
 pub use self::limits::pauses::{ListPauses, PauseGate};
-pub use self::limits::rules::{ListLimits, SetLimit};
+pub use self::limits::rules::{CheckCosts, ListLimits, SetLimit};
 pub use self::limits::weights::{ListWeights, SetWeight};
 pub use self::model::{Apply, ClaimStatus, JobTable};
 pub use self::nodes::leases::{

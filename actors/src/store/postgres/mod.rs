@@ -92,7 +92,7 @@ use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::jobs::update::{CheckUpdate, UpdateJobs};
 use meshwork_protocol::store::limits::pauses::{ListPauses, PauseGate};
-use meshwork_protocol::store::limits::rules::{ListLimits, SetLimit};
+use meshwork_protocol::store::limits::rules::{CheckCosts, ListLimits, SetLimit};
 use meshwork_protocol::store::limits::weights::{ListWeights, SetWeight};
 use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::nodes::reports::{
@@ -427,7 +427,7 @@ tasks! {
     Jobs, Write: Route, NoteProgress, Retire;
     // On the bulk connection, these actions could wait behind an import or a slow listing.
     Jobs, Write: Cancel, SetPaused, SetLimit;
-    Jobs, Write: PauseGate, ListPauses, SetWeight, ListWeights;
+    Jobs, Write: PauseGate, ListPauses, SetWeight, ListWeights, CheckCosts;
     // On the jobs connection, writing a node's report neither delays a lease renewal nor keeps the
     // bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;

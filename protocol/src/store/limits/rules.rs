@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::id::{QueueName, Tenant};
 use crate::job::JobSpec;
+use crate::job::costs::{CostError, LimitCosts};
 pub use crate::job::costs::{LIMIT_COUNT_MAX, LIMIT_KEY_RULE, excerpt, is_limit_key};
 use crate::store::fair_queue::TrafficClass;
 use crate::store::request::Request;
@@ -363,6 +364,18 @@ impl Request for SetLimit {
     /// Whether the stored rule changed.
     type Response = bool;
     const CLASS: TrafficClass = TrafficClass::Control;
+}
+
+/// Checks the costs of new jobs against the bursts of their keys. Reads only the rules.
+#[derive(Clone, Debug)]
+pub struct CheckCosts {
+    /// The costs of each job.
+    pub costs: Vec<LimitCosts>,
+}
+
+impl Request for CheckCosts {
+    /// An error for the first cost that can never fit.
+    type Response = Result<(), CostError>;
 }
 
 /// Lists the rules with their use and backlog.

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::job::costs::{CostError, LimitCosts};
 use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::limits::rules::{
-    LISTED_NAMES_MAX, Limit, LimitScope, LimitStatus, LimitTarget, ListLimits, SetLimit,
+    CheckCosts, LISTED_NAMES_MAX, Limit, LimitScope, LimitStatus, LimitTarget, ListLimits, SetLimit,
 };
 use tokio_postgres::Row;
 
@@ -25,6 +27,10 @@ const SET: &str = "
 const REMOVE: &str = "
     DELETE FROM meshwork.limits WHERE scope = $1 AND pattern = $2 AND (is_default OR NOT $3) RETURNING 1";
 const APPLY: &str = "SELECT meshwork.apply_rule($1::smallint, $2)";
+/// Finds the rules that apply to the limit keys `$1`.
+const OF_KEYS: &str = "
+    SELECT DISTINCT r.scope::integer, r.pattern, r.concurrency, r.rate, r.per_ms, r.burst, r.is_default
+    FROM (SELECT DISTINCT unnest($1::text[])) k(key), meshwork.rule(0, k.key) r";
 /// Lists each rule with its totals. A rule matches limit keys, tenants, queues or handlers, and the
 /// `$1` busiest of those get one row each. Counts at most `$2` waiting jobs. The sort orders match
 /// the indexes, so that the scans can stop early.
@@ -104,6 +110,22 @@ pub(super) async fn apply_rule(
     conn.commit(&[query!(LOCK_LEASES), query!(APPLY, scope, pattern), query!(NUDGE)])
         .await
         .map(drop)
+}
+
+impl Read for CheckCosts {
+    fn query(&self) -> Query<'_> {
+        let keys = self.costs.iter().flat_map(LimitCosts::iter).map(|(key, _)| key);
+        query!(OF_KEYS, Vec::from_iter(keys))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Result<(), CostError>, RowError> {
+        let mut rules = Rules::default();
+        for row in rows {
+            let LimitStatus { target, limit, is_default, .. } = rule(row)?;
+            rules.set(&SetLimit { target, limit: Some(limit), is_default });
+        }
+        Ok(self.costs.iter().try_for_each(|it| rules.check_costs(it)))
+    }
 }
 
 impl Read for ListLimits {

@@ -28,9 +28,7 @@ impl Operation for Route {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        // This request checks no lease, which is what otherwise refreshes the cached lanes.
-        let mut changes = tx.connection.prepare_cached("SELECT queues FROM store")?;
-        tx.refresh_queues(changes.query_row([], |row| row.get(0))?)?;
+        tx.refresh_without_lease()?;
         let mut set = tx.connection.prepare_cached("SELECT handlers FROM nodes WHERE id = ?1")?;
         let set = set.query_row([self.node().as_str()], |row| row.get(0)).optional()?;
         let lanes = set.map(|digest| tx.set(digest)).transpose()?.unwrap_or_default();

@@ -55,6 +55,12 @@ impl Tx<'_> {
         Ok(())
     }
 
+    /// Refreshes the queue cache for a request that checks no lease, which otherwise does that.
+    pub(crate) fn refresh_without_lease(&self) -> rusqlite::Result<()> {
+        let mut changes = self.connection.prepare_cached("SELECT queues FROM store")?;
+        self.refresh_queues(changes.query_row([], |row| row.get(0))?)
+    }
+
     /// Returns whether any queue is paused. This and the following methods read the queue cache, so
     /// the transaction must first have refreshed it by checking a lease.
     pub(crate) fn is_any_paused(&self) -> bool {

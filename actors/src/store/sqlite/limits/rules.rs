@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_protocol::store::limits::gates::{Bucket, Names, Rules};
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
-use meshwork_protocol::store::{ListLimits, SetLimit};
+use meshwork_protocol::store::{CheckCosts, ListLimits, SetLimit};
 use rusqlite::Row;
 
 use super::gates::{HELD_NAMES, set_bucket, with_names};
@@ -145,6 +145,16 @@ fn revoke_claims(tx: &Tx<'_>, rules: &Rules, changed: &LimitTarget) -> rusqlite:
     }
     let mut revoke = tx.connection.prepare(REVOKE)?;
     revoked.into_iter().try_for_each(|seq| revoke.execute([seq]).map(drop))
+}
+
+impl Operation for CheckCosts {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        tx.refresh_without_lease()?;
+        let rules = tx.limits().unwrap_or_default();
+        Ok(Ok(self.costs.iter().try_for_each(|it| rules.check_costs(it))))
+    }
 }
 
 impl Operation for ListLimits {

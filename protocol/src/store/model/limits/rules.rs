@@ -5,11 +5,14 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 
 use crate::job::JobState;
+use crate::job::costs::CostError;
 use crate::sort::IntoSorted;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::gates::Names;
-use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget, ListLimits, SetLimit};
+use crate::store::limits::rules::{
+    CheckCosts, LimitScope, LimitStatus, LimitTarget, ListLimits, SetLimit,
+};
 use crate::store::model::tables::jobs::TableRow;
 use crate::store::model::{Apply, JobTable};
 
@@ -50,6 +53,12 @@ impl JobTable {
         for seq in self.held.values().flatten().filter(is_revoked).copied().collect::<Vec<_>>() {
             self.change(seq, TableRow::release);
         }
+    }
+}
+
+impl Apply<CheckCosts> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &CheckCosts) -> StoreResult<Result<(), CostError>> {
+        Ok(m.costs.iter().try_for_each(|it| self.gates.rules.check_costs(it)))
     }
 }
 

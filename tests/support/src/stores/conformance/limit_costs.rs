@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::job::costs::LimitCosts;
+use meshwork_protocol::job::costs::{CostError, LimitCosts};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::inspect::census::{CensusPart, ListLanes, ScanJobs};
 use meshwork_protocol::store::inspect::waits::WaitReason;
@@ -322,4 +322,21 @@ pub(super) async fn insert_leaves_a_job_with_costs_to_a_claim(t: Subject) {
         NewJob { claim: true, start: true, ..unclaimed(with_costs(spec(1), [("k", 2)]), "a") };
     assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Unclaimed]);
     assert_eq!(take(&t, &a).await, [1]);
+}
+
+pub(super) async fn costs_are_checked_against_the_current_rule_of_each_key(t: Subject) {
+    let check = async |key: &str, cost| {
+        let costs = [LimitCosts::new([("z", 1)]), LimitCosts::new([("a", 1), (key, cost)])];
+        ask(&t.store, CheckCosts { costs: costs.map(Result::unwrap).into() }).await.unwrap()
+    };
+    assert_eq!(check("k/a", 99).await, Ok(()));
+    set_limit(&t, "*", tokens(3)).await;
+    set_limit(&t, "k/*", Some(Limit::new().rate(5, SECOND))).await;
+    set_limit(&t, "k/é", tokens(7)).await;
+    set_limit(&t, "k/permits", at_once(1)).await;
+    for (key, burst) in [("j", 3), ("k/a", 5), ("k/é", 7)] {
+        let refused = CostError::AboveBurst { key: key.into(), cost: burst + 1, burst };
+        assert_eq!((check(key, burst).await, check(key, burst + 1).await), (Ok(()), Err(refused)));
+    }
+    assert_eq!(check("k/permits", 99).await, Ok(()));
 }

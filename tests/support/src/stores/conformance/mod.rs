@@ -433,6 +433,7 @@ cases! {
         cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid,
         pausing_any_key_of_a_job_holds_it,
         insert_leaves_a_job_with_costs_to_a_claim,
+        costs_are_checked_against_the_current_rule_of_each_key,
     }
     pauses {
         pause_holds_back_only_its_own_jobs_and_ends_on_time,
