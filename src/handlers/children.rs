@@ -4,6 +4,7 @@ use meshwork_actors::request::batch::{Batch, Tickets};
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
 use meshwork_actors::request::json::{read_jobs, write_spec};
+use meshwork_actors::store::costs::check_costs;
 use meshwork_protocol::store::NewJob;
 
 use crate::handlers::context::JobContext;
@@ -53,6 +54,7 @@ impl JobContext {
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_batch_in(&transaction, batch).await;
         }
+        check_costs(&enqueuer.costs, batch.requests()).await?;
         enqueuer.enqueue_batch_of_handler(batch).await
     }
 

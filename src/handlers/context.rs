@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_actors::request::enqueue::{EnqueueError, Job, Ticket};
 use meshwork_actors::request::into_enqueue::IntoEnqueue;
+use meshwork_actors::store::costs::check_costs;
 use meshwork_protocol::envelope;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
@@ -299,6 +300,8 @@ impl JobContext {
         if let Some(transaction) = self.transaction() {
             return enqueuer.enqueue_in(&*transaction, job).await;
         }
+        let jobs = job.request().map_or_default(std::slice::from_ref);
+        check_costs(&enqueuer.costs, jobs).await?;
         enqueuer.enqueue_of_handler(job).await
     }
 

@@ -12,7 +12,7 @@ use meshwork_actors::request::enqueue::{
 use meshwork_actors::store::messages::StoreRecipient;
 use meshwork_protocol::durable::Reply;
 use meshwork_protocol::job::handlers::HandlerSet;
-use meshwork_protocol::store::{ReadIdentities, ReadPrerequisites, StoreError};
+use meshwork_protocol::store::{CheckCosts, ReadIdentities, ReadPrerequisites, StoreError};
 use tokio::sync::oneshot;
 
 /// The handles needed to enqueue jobs on a node. Handlers get it from their attempt's extensions.
@@ -23,6 +23,7 @@ pub(crate) struct Enqueuer {
     /// Reads the outcomes of a job's prerequisites from the store.
     pub(crate) prerequisites: StoreRecipient<ReadPrerequisites>,
     pub(crate) identities: StoreRecipient<ReadIdentities>,
+    pub(crate) costs: StoreRecipient<CheckCosts>,
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
     /// The node's handlers, with the defaults of their jobs.

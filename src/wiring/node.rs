@@ -277,6 +277,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         host: unstarted.durable.host.addr().recipient(),
         prerequisites: store.prerequisites.clone(),
         identities: store.identities.clone(),
+        costs: store.check_costs.clone(),
         identity: shared.identity.clone(),
         ring: shared.ring.clone(),
         registered: parts.setup.registered.clone(),

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use meshwork::Limit;
-use meshwork::limits::{InvalidLimit, LimitError, LimitTarget, Tenant};
+use meshwork::limits::{CostError, InvalidLimit, LimitError, LimitTarget, Tenant};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork_test_support::unless_unlinked;
@@ -225,4 +225,29 @@ async fn invalid_limits_and_limit_keys_are_rejected() {
         assert_matches!(refused, Err(EnqueueError::BadLimitKey(_)));
     }
     assert_eq!(mesh.limits().await.unwrap(), []);
+}
+
+#[test_macros::actix]
+async fn handler_cannot_enqueue_a_cost_above_the_burst() {
+    async fn fan_out(hook: Webhook, cx: JobContext) -> Result<(), JobError> {
+        if hook.customer != "parent" {
+            return Ok(());
+        }
+        let job = |cost| webhook("acme", false).limit_cost("llm", cost);
+        for refused in [
+            cx.enqueue(job(11)).await.map(drop),
+            cx.enqueue_detached("child", job(11)).await.map(drop),
+            cx.enqueue_batch(Batch::new().with(job(1)).with(job(11))).await.map(drop),
+            cx.mesh()?.enqueue(job(11)).await.map(drop),
+        ] {
+            assert_matches!(refused, Err(EnqueueError::Cost(CostError::AboveBurst { .. })));
+        }
+        cx.enqueue(job(10)).await?;
+        Ok(())
+    }
+    let rate = Limit::new().rate(10, Duration::from_secs(1));
+    let node = Mesh::builder("a").store(Store::memory()).limit("llm", rate).job(fan_out);
+    let test = TestMesh::start(node).await.unwrap();
+    test.mesh().enqueue(webhook("parent", false)).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 2);
 }
