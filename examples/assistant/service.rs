@@ -48,7 +48,9 @@ async fn answer(Answer { question, tokens }: Answer, cx: JobContext) -> Result<S
     provider.read_to_string(&mut status).await?;
     match &*status {
         "200" => Ok(format!("an answer to {question}")),
-        "429" => Err(cx.pause_and_snooze(SECOND, "the provider is overloaded").await),
+        "429" => {
+            Err(cx.pause_key_and_snooze(PROVIDER_KEY, SECOND, "the provider is overloaded").await)
+        }
         _ => Err(JobError::retry("the provider closed the connection")),
     }
 }

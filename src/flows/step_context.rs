@@ -85,7 +85,18 @@ impl StepContext {
         self.job.progress(done, total, note);
     }
 
-    /// Pauses the flow's limit key on all nodes for `time`, and returns an error that snoozes this step
+    /// Pauses the limit key `key` on all nodes for `time`, and returns an error that snoozes this step
+    /// for as long. See [`JobContext::pause_key_and_snooze`].
+    pub async fn pause_key_and_snooze(
+        &self,
+        key: &str,
+        time: Duration,
+        reason: impl Display,
+    ) -> JobError {
+        self.job.pause_key_and_snooze(key, time, reason).await
+    }
+
+    /// Pauses the flow's only limit key on all nodes for `time`, and returns an error that snoozes this step
     /// for as long. See [`JobContext::pause_and_snooze`].
     pub async fn pause_and_snooze(&self, time: Duration, reason: impl Display) -> JobError {
         self.job.pause_and_snooze(time, reason).await

@@ -18,7 +18,7 @@ impl MeshHandle {
     /// and wait. The key needs no limit. A pause never shortens an earlier one, so this returns `false`
     /// if the key is already paused for at least as long.
     ///
-    /// In a handler, prefer [`JobContext::pause_and_snooze`].
+    /// In a handler, prefer [`JobContext::pause_key_and_snooze`].
     ///
     /// # Errors
     ///
@@ -105,14 +105,14 @@ impl MeshHandle {
 }
 
 impl JobContext {
-    /// [Pauses](MeshHandle::pause_limit_key) this job's limit keys on all nodes for `time`, and returns
-    /// an error that [snoozes](JobError::snooze) the job for as long.
+    /// [Pauses](MeshHandle::pause_limit_key) the limit key `key` on all nodes for `time`, and returns an
+    /// error that [snoozes](JobError::snooze) the job for as long.
     ///
     /// Use this when a service answers with status 429. The pause is stored before the job frees its
     /// permit, so the next job does not run into the same refusal.
     ///
-    /// The error is a snooze even if the job has no limit key or the pause fails. Its reason then says
-    /// so. A context from [`testing::context`](crate::testing::context()) pauses nothing.
+    /// The error is a snooze even if the pause fails. Its reason then says so. A context from
+    /// [`testing::context`](crate::testing::context()) pauses nothing.
     ///
     /// # Examples
     ///
@@ -121,23 +121,38 @@ impl JobContext {
     /// # use std::time::Duration;
     /// # async fn example(cx: JobContext, status: u16, retry_after: Duration) -> Result<(), JobError> {
     /// if status == 429 {
-    ///     return Err(cx.pause_and_snooze(retry_after, "rate limited").await);
+    ///     return Err(cx.pause_key_and_snooze("llm/tokens", retry_after, "rate limited").await);
     /// }
     /// # Ok(()) }
     /// ```
     #[doc(alias = "429", alias = "rate_limited")]
-    pub async fn pause_and_snooze(&self, time: Duration, reason: impl Display) -> JobError {
-        let (terms, mut note) = (&self.0.job.spec.terms, String::new());
-        if let Ok(mesh) = self.mesh() {
-            if terms.limit_keys().next().is_none() {
-                note = " (the job has no limit key to pause)".into();
-            }
-            for key in Vec::from_iter(terms.limit_keys()) {
-                if let Err(error) = mesh.pause_limit_key(key, time).await {
-                    note = format!(" (failed to pause the limit key: {error})");
-                }
-            }
+    pub async fn pause_key_and_snooze(
+        &self,
+        key: &str,
+        time: Duration,
+        reason: impl Display,
+    ) -> JobError {
+        let mut note = String::new();
+        if let Ok(mesh) = self.mesh()
+            && let Err(error) = mesh.pause_limit_key(key, time).await
+        {
+            note = format!(" (failed to pause the limit key: {error})");
         }
+        JobError::snooze(time, format!("{reason}{note}"))
+    }
+
+    /// Calls [`pause_key_and_snooze`](Self::pause_key_and_snooze) with this job's only limit key.
+    ///
+    /// If the job has several limit keys or none, this pauses nothing. The error still snoozes the job,
+    /// and its reason says why no key was paused.
+    pub async fn pause_and_snooze(&self, time: Duration, reason: impl Display) -> JobError {
+        let keys = Vec::from_iter(self.0.job.spec.terms.limit_keys());
+        let note = match keys[..] {
+            [key] => return self.pause_key_and_snooze(key, time, reason).await,
+            _ if self.mesh().is_err() => "",
+            [] => " (the job has no limit key to pause)",
+            _ => " (the job has several limit keys; to pause one, use pause_key_and_snooze)",
+        };
         JobError::snooze(time, format!("{reason}{note}"))
     }
 }

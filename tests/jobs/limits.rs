@@ -251,3 +251,38 @@ async fn handler_cannot_enqueue_a_cost_above_the_burst() {
     test.mesh().enqueue(webhook("parent", false)).await.unwrap();
     assert_eq!(test.drain().await.succeeded, 2);
 }
+
+#[test_macros::actix]
+async fn handler_pauses_only_the_key_that_it_names_or_its_only_key() {
+    type Reason = Arc<Mutex<String>>;
+    async fn refused(hook: Webhook, cx: JobContext, reason: Data<Reason>) -> Result<(), JobError> {
+        let time = Duration::from_secs(60);
+        let error = match &*hook.customer {
+            "" => cx.pause_and_snooze(time, "429").await,
+            key => cx.pause_key_and_snooze(key, time, "429").await,
+        };
+        *reason.lock().unwrap() = error.to_string();
+        Err(error)
+    }
+    let several = "429 (the job has several limit keys; to pause one, use pause_key_and_snooze)";
+    let cases: [(&[&str], &str, &[&str], &str); 4] = [
+        (&[], "", &[], "429 (the job has no limit key to pause)"),
+        (&["a"], "", &["a"], "429"),
+        (&["a", "b"], "", &[], several),
+        (&["a", "b"], "b", &["b"], "429"),
+    ];
+    for (keys, named, paused, expected) in cases {
+        let reason = Reason::default();
+        let node = Mesh::builder("a").store(Store::memory()).data(reason.clone()).job(refused);
+        let test = TestMesh::start(node).await.unwrap();
+        let job = Enqueue::new(&Webhook { customer: named.into(), fails: true });
+        test.mesh()
+            .enqueue(keys.iter().fold(job, |job, key| job.limit_cost(key, 2)))
+            .await
+            .unwrap();
+        test.drain().await;
+        let pauses = test.mesh().pauses().await.unwrap();
+        assert_eq!(Vec::from_iter(pauses.iter().map(|it| &*it.name)), paused);
+        assert_eq!(*reason.lock().unwrap(), expected);
+    }
+}
