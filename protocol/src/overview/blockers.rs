@@ -24,7 +24,11 @@ const RATE_DELAY_MS: u128 = 10_000;
 struct GateBacklog {
     running: JobEstimate,
     waiting: JobEstimate,
+    /// The tokens that the waiting jobs need.
+    tokens: JobEstimate,
     has_parked: bool,
+    /// Whether any job takes several tokens.
+    has_costs: bool,
 }
 
 impl GateBacklog {
@@ -38,12 +42,13 @@ impl GateBacklog {
             return Some(format!("{} at a time", counted(max.into(), false, "job")));
         }
         let (starts, per) = limit.rate?;
-        let beyond_burst = waiting.saturating_sub(limit.burst.unwrap_or(starts).into());
+        let tokens = self.tokens.certain_jobs();
+        let beyond_burst = tokens.saturating_sub(limit.burst.unwrap_or(starts).into());
         // Jobs are parked only after the rate limit's burst allowance is used up, so in that case
         // every waiting job is delayed.
-        let delayed = if self.has_parked { waiting } else { beyond_burst };
+        let delayed = if self.has_parked { tokens } else { beyond_burst };
         let is_slow = u128::from(delayed) * per.as_millis() >= RATE_DELAY_MS * u128::from(starts);
-        let starts = counted(starts.into(), false, "job");
+        let starts = counted(starts.into(), false, if self.has_costs { "token" } else { "job" });
         is_slow.then(|| format!("{starts} per {}", period(per.as_millis() as u64)))
     }
 }
@@ -99,13 +104,21 @@ impl<'a> Blockers<'a> {
             let key = tally.limit_key.as_deref().filter(|_| is_held || is_parked);
             let names =
                 [key, tally.tenant.as_deref(), Some(queue.as_str()), Some(handler.as_str())];
-            for (scope, name, limit) in self.rules.gates(Names(names, None)) {
+            let names = Names(names, tally.limit_costs.as_ref());
+            for (scope, name, limit) in self.rules.gates(names) {
+                let cost = if is_parked && scope == LimitScope::Key {
+                    tally.cost
+                } else {
+                    names.cost(scope, name)
+                };
                 let (_, gate) =
                     self.gates.entry((scope, name)).or_insert((limit, GateBacklog::default()));
+                gate.has_costs |= cost > 1;
                 if tally.status == JobStatus::Running {
                     gate.running.add(evidence, tally.jobs);
                 } else if !is_held && is_parked == (scope == LimitScope::Key) {
                     gate.waiting.add(evidence, tally.jobs);
+                    gate.tokens.add(evidence, tally.jobs.saturating_mul(cost));
                     gate.has_parked |= is_parked;
                 }
             }

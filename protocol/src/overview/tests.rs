@@ -154,6 +154,8 @@ fn count(sizes: &[u64]) -> (u64, CensusFindings) {
             queue: name(lane.id),
             tenant: None,
             limit_key: None,
+            limit_costs: None,
+            cost: 1,
             jobs: sizes[lane.id as usize].min(scan.max as u64),
             due_for: Duration::ZERO,
             seqs: None,

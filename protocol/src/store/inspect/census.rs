@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::status::{JobStatus, Readiness};
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobState;
+use crate::job::costs::LimitCosts;
 use crate::job::handlers::HandlersDigest;
 use crate::store::clock::StoreTime;
 use crate::store::limits::rules::SetLimit;
@@ -245,8 +246,13 @@ pub struct JobTally {
     pub queue: QueueName,
     /// The jobs' tenant, if it was requested.
     pub tenant: Option<Arc<str>>,
-    /// The jobs' limit key. It is reliable only for parked, claimed and running jobs.
+    /// The key at which the jobs are parked, or the limit key of claimed and running jobs without costs.
+    /// It is not reliable for other jobs.
     pub limit_key: Option<Arc<str>>,
+    /// The limit keys of claimed and running jobs with costs.
+    pub limit_costs: Option<LimitCosts>,
+    /// The mean cost of parked jobs at their key, rounded up. It is 1 for other jobs.
+    pub cost: u64,
     /// The number of jobs.
     pub jobs: u64,
     /// How long the oldest job has been due, if the status is `Due`.

@@ -32,7 +32,7 @@ macro_rules! tallies {
     ($($rows:expr),*) => {
         concat!(
             "WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
-            SELECT g.handler, g.state, g.runs, g.due_by, g.queue, g.tenant, g.limit_key, g.jobs, g.due_ms,
+            SELECT g.handler, g.state, g.runs, g.due_by, g.queue, g.tenant, g.limit_key, g.limit_costs, g.tokens, g.jobs, g.due_ms,
                 (SELECT j.seq FROM meshwork.jobs j WHERE j.id = g.first AND g.jobs >= 8) AS first,
                 (SELECT j.seq FROM meshwork.jobs j WHERE j.id = g.last AND g.jobs >= 8) AS last,
                 coalesce(g.name, (SELECT h.name FROM meshwork.handlers h WHERE h.seq = g.handler)) AS name, c.*
@@ -41,10 +41,12 @@ macro_rules! tallies {
                     CASE WHEN $3 THEN r.tenant END AS tenant,
                     CASE WHEN r.state = {CLAIMED} OR r.state IN ({SCHEDULED}, {FAILED}) AND r.due_by = {PARKED} THEN r.limit_key END AS limit_key,
                     CASE WHEN r.handler = 0 THEN (SELECT j.handler FROM meshwork.jobs j WHERE j.id = r.id) END AS name,
+                    CASE WHEN r.state = {CLAIMED} THEN r.limit_costs::text END AS limit_costs,
+                    sum(coalesce(CASE WHEN r.due_by = {PARKED} AND r.state <> {QUEUED} THEN (r.limit_costs ->> r.limit_key)::integer END, 1)) AS tokens,
                     count(*) AS jobs, min(r.due_ms) AS due_ms,
                     (array_agg(r.id))[array_position(array_agg(r.seq), min(r.seq))] AS first,
                     (array_agg(r.id))[array_position(array_agg(r.seq), max(r.seq))] AS last
-                FROM (", $($rows,)* " LIMIT $2) r GROUP BY 1, 2, 3, 4, 5, 6, 7, 8
+                FROM (", $($rows,)* " LIMIT $2) r GROUP BY 1, 2, 3, 4, 5, 6, 7, 8, 9
             ) g"
         )
     };
@@ -53,7 +55,7 @@ macro_rules! tallies {
 macro_rules! rows {
     ($($where:literal),*) => {
         concat!(
-            "SELECT s.id, s.seq, s.handler, s.state, s.started, s.due_by, s.due_ms, s.queue, s.tenant,
+            "SELECT s.id, s.seq, s.handler, s.state, s.started, s.due_by, s.due_ms, s.queue, s.tenant, s.limit_costs,
                 CASE WHEN s.limit_costs IS NULL OR s.due_by = {PARKED} THEN s.limit_key END AS limit_key
             FROM ONLY meshwork.job_states s WHERE ",
             $($where),*
@@ -120,6 +122,8 @@ const SAMPLE: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.handler, s.state, s.started IS NOT NULL AS runs, s.due_by, s.queue, s.tenant,
         CASE WHEN s.limit_costs IS NULL OR s.due_by = {PARKED} THEN s.limit_key END AS limit_key,
+        CASE WHEN s.state = {CLAIMED} THEN s.limit_costs::text END AS limit_costs,
+        coalesce(CASE WHEN s.due_by = {PARKED} AND s.state <> {QUEUED} THEN (s.limit_costs ->> s.limit_key)::integer END, 1)::bigint AS tokens,
         1::bigint AS jobs, s.due_ms, u.seq AS first, u.seq AS last, j.handler AS name, c.*
     FROM c CROSS JOIN unnest($1::bigint[]) u(seq)
     CROSS JOIN LATERAL (SELECT id, handler FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j
@@ -213,6 +217,8 @@ fn tally(row: &Row) -> Result<Option<JobTally>, RowError> {
         queue,
         tenant: text("tenant")?.map(Into::into),
         limit_key: text("limit_key")?.map(Into::into),
+        limit_costs: text("limit_costs")?.and_then(|it| serde_json::from_str(it).ok()),
+        cost: number("tokens")?.div_ceil(number("jobs")?),
         jobs: number("jobs")?,
         due_for,
         seqs: optional(row, "first")?.zip(optional(row, "last")?).map(|(a, b)| a.min(b)..=a.max(b)),

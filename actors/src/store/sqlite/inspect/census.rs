@@ -14,12 +14,20 @@ use rusqlite::{OptionalExtension, Params, Row};
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::lookup::state;
+use crate::store::sqlite::jobs::rows::limit_costs;
 use crate::store::sqlite::limits::gates::PARKED;
 use crate::store::sqlite::limits::rules::rule;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 /// A sample ends early after this long, because its rows may be large or not cached.
 const SAMPLE_TIME: Duration = Duration::from_millis(5);
+
+/// The cost of a parked job at its key, and 1 for other jobs.
+macro_rules! cost {
+    () => {
+        "iif(due_by = -7 AND json_valid(limit_costs), (SELECT value FROM json_each(limit_costs) WHERE key = limit_key), 1)"
+    };
+}
 
 /// Groups the first `?2` of the given rows into the columns of a [`tally`]. Also groups by tenant
 /// if `?3` is true.
@@ -28,8 +36,8 @@ macro_rules! tallies {
         concat!(
             "SELECT g.*, h.name, h.queue FROM (
                 SELECT handler, state, due_by, iif(?3, tenant, NULL) AS of_tenant, limit_key,
-                    count(*), min(due_ms), min(seq), max(seq)
-                FROM (", $($rows,)* " LIMIT ?2) GROUP BY 1, 2, 3, 4, 5
+                    count(*), min(due_ms), min(seq), max(seq), iif(due_by = -7, NULL, limit_costs), sum(", cost!(), ")
+                FROM (", $($rows,)* " LIMIT ?2) GROUP BY 1, 2, 3, 4, 5, 10
             ) g CROSS JOIN handlers h ON h.seq = g.handler"
         )
     };
@@ -41,7 +49,7 @@ macro_rules! later {
         concat!(
             "SELECT seq, handler, state, due_by, due_ms, tenant, ",
             $key,
-            sql!(" AS limit_key FROM job_states INDEXED BY later
+            sql!(" AS limit_key, iif(due_by = -7, limit_costs, NULL) AS limit_costs FROM job_states INDEXED BY later
             WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND "),
             $where
         )
@@ -52,7 +60,7 @@ macro_rules! later {
 macro_rules! dead {
     ($is_message:literal) => {
         concat!(
-            sql!("SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key, finished_ms
+            sql!("SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key, NULL AS limit_costs, finished_ms
             FROM job_states INDEXED BY ended WHERE state = " DEAD " AND finished_ms IS NOT NULL AND is_message = "),
             $is_message
         )
@@ -61,7 +69,7 @@ macro_rules! dead {
 
 /// Counts the queued jobs of a lane, reading only the `due` index.
 const QUEUED: &str = tallies!(
-    sql!("SELECT seq, handler, " QUEUED " AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key
+    sql!("SELECT seq, handler, " QUEUED " AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key, NULL AS limit_costs
     FROM job_states INDEXED BY due WHERE job_states.state = " QUEUED " AND handler = ?1")
 );
 const OVERDUE: &str = tallies!(
@@ -80,15 +88,20 @@ const LATER: &str = tallies!(
     later!("NULL", "due_by >= 2")
 );
 const HELD: &str = tallies!(
-    sql!("SELECT seq, handler, state, due_by, due_ms, tenant, iif(limit_costs IS NULL, limit_key, NULL) AS limit_key
+    sql!("SELECT seq, handler, state, due_by, due_ms, tenant, iif(limit_costs IS NULL, limit_key, NULL) AS limit_key, limit_costs
     FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")")
 );
 const DEAD: &str = tallies!(dead!(0), " UNION ALL ", dead!(1), " ORDER BY finished_ms DESC");
 
-const ONE: &str = sql!("
-    SELECT s.handler, s.state, s.due_by, s.tenant, iif(s.limit_costs IS NULL OR s.due_by = -7, s.limit_key, NULL), 1, s.due_ms, s.seq, s.seq, h.name, h.queue
+const ONE: &str = concat!(
+    sql!("
+    SELECT s.handler, s.state, s.due_by, s.tenant, iif(s.limit_costs IS NULL OR s.due_by = -7, s.limit_key, NULL), 1, s.due_ms, s.seq, s.seq,
+        iif(s.state IN (" CLAIMED ", " RUNNING "), s.limit_costs, NULL), "),
+    cost!(),
+    sql!(", h.name, h.queue
     FROM job_states s CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.seq = ?1 AND s.state <> " SUCCEEDED " AND s.state <> " CANCELLED);
+    WHERE s.seq = ?1 AND s.state <> " SUCCEEDED " AND s.state <> " CANCELLED)
+);
 
 const NEXT_PRIORITY: &str = sql!("
     SELECT priority FROM job_states INDEXED BY due
@@ -131,15 +144,18 @@ fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<JobTally>> {
         CensusPart::of(state, readiness, due_by == i64::from(PARKED), is_distant)
     });
     let Some((part, status)) = class else { return Ok(None) };
+    let jobs = unsigned(row, 5)?;
     Ok(Some(JobTally {
         lane: row.get(0)?,
         part,
         status,
-        handler: Some(name(row, 9, HandlerName::new)?),
-        queue: name(row, 10, QueueName::new)?,
+        handler: Some(name(row, 11, HandlerName::new)?),
+        queue: name(row, 12, QueueName::new)?,
         tenant: row.get(3)?,
         limit_key: row.get(4)?,
-        jobs: unsigned(row, 5)?,
+        limit_costs: limit_costs(row, 9).unwrap_or_default(),
+        cost: unsigned(row, 10).map_or(1, |tokens| tokens.div_ceil(jobs)),
+        jobs,
         due_for,
         seqs: Some(unsigned(row, 7)?..=unsigned(row, 8)?),
     }))

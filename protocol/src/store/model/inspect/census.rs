@@ -46,6 +46,8 @@ impl JobTable {
             CensusPart::Held => row.spec.terms.limit.clone(),
             _ => None,
         };
+        let costs = row.spec.terms.limit_costs.as_ref();
+        let cost = costs.zip(limit_key.as_ref()).and_then(|(costs, key)| costs.get(key));
         Some(JobTally {
             lane: lane_id(&HandlerQueue::of(&row.spec)),
             part,
@@ -54,6 +56,8 @@ impl JobTable {
             queue: queue(row),
             tenant: by_tenant.then(|| row.spec.tenant.as_str().into()),
             limit_key,
+            limit_costs: costs.filter(|_| part == CensusPart::Held).cloned(),
+            cost: cost.unwrap_or(1).into(),
             jobs: 1,
             due_for: Duration::from_millis(now.by(row.due.clock).saturating_sub(row.due.ms)),
             seqs: Some(seq..=seq),

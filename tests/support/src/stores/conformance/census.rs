@@ -13,6 +13,7 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
+use super::limit_costs::with_costs;
 use super::search::{add_run, backoff, delayed, halt};
 use crate::stores::*;
 
@@ -215,6 +216,26 @@ pub(super) async fn a_census_finds_unserved_jobs_and_reached_limits(t: Subject) 
         ]
     );
     assert_eq!(numbers(&found.totals), [20, 0, 5, 0, 0]);
+}
+
+pub(super) async fn census_counts_the_tokens_and_permits_of_jobs_with_costs(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let rate = Limit::new().rate(400_000, 60 * SECOND).burst(50_000);
+    for (key, limit) in [("llm", rate), ("gpu", rate.concurrency(2))] {
+        let rule = SetLimit { target: key.into(), limit: Some(limit), is_default: false };
+        ask(&t.store, rule).await.unwrap();
+    }
+    store(&t, (0..4).map(|n| with_costs(spec(n), [("llm", 40_000 + n as u32), ("a", 1)]))).await;
+    store(&t, (10..16).map(|n| with_costs(spec(n), [("gpu", n as u32), ("a", 1)]))).await;
+    let run = ClaimDue { owner: a, max: 64, start: 64, except: Default::default() };
+    assert_eq!(ask(&t.store, run).await.unwrap().len(), 3);
+    assert_eq!(
+        messages(&census(&t, CensusBudget::default()).await),
+        [
+            "The limit of 2 jobs at a time holds back 4 due jobs of key gpu.",
+            "The limit of 400,000 tokens per minute holds back 3 due jobs of key llm.",
+        ]
+    );
 }
 
 pub(super) async fn census_does_not_report_a_limit_if_its_jobs_only_wait_for_free_slots(

@@ -19,7 +19,7 @@ use crate::stores::*;
 const SECOND: Duration = Duration::from_secs(1);
 const NONE: [u64; 0] = [];
 
-fn with_costs<const N: usize>(mut job: JobSpec, costs: [(&str, u32); N]) -> JobSpec {
+pub(super) fn with_costs<const N: usize>(mut job: JobSpec, costs: [(&str, u32); N]) -> JobSpec {
     job.terms.limit_costs = Some(LimitCosts::new(costs).unwrap());
     job
 }

@@ -514,6 +514,7 @@ cases! {
         census_with_a_small_budget_reads_the_newest_dead_jobs_first,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,
         a_census_finds_unserved_jobs_and_reached_limits,
+        census_counts_the_tokens_and_permits_of_jobs_with_costs,
         census_does_not_report_a_limit_if_its_jobs_only_wait_for_free_slots,
         only_one_node_at_a_time_can_claim_the_right_to_take_the_census,
     }
