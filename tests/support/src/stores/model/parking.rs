@@ -83,16 +83,20 @@ pub(super) async fn claim_alike(
     Some(expected.iter().flatten().map(|job| (job.claim(), m.owner.clone())).collect())
 }
 
-/// Returns `true` if a store that has claimed nothing, unlike the other store, has a reason. A claim may
-/// only have moved jobs from one of their keys to another. A key may also be saving for a job whose
-/// tokens an unstarted claim has reserved.
+/// Returns `true` if a store that has claimed nothing, unlike the other store, soon claims a job. A
+/// claim may only have moved jobs from one of their keys to another.
+///
+/// A key may also be saving for a job whose tokens an unstarted claim has reserved, so such claims are
+/// ended. Their jobs are cancelled, because claiming them again would be no progress.
 async fn catches_up(t: &Subject, m: &ClaimDue) -> bool {
+    let mut rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
+    rows.retain(|row| row.state == JobState::Claimed);
+    ask(&t.store, Cancel { jobs: rows.iter().map(|row| row.id).collect() }).await.unwrap();
     for _ in 0..JOBS {
         t.clock.advance(Duration::from_millis(WAKE_FALLBACK_MS));
         if !ask(&t.store, m.clone()).await.unwrap().is_empty() {
             return true;
         }
     }
-    let rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
-    rows.iter().any(|row| row.state == JobState::Claimed)
+    false
 }
