@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use meshwork::Limit;
-use meshwork::limits::{InvalidLimit, LimitError, LimitTarget, Tenant};
+use meshwork::limits::{CostError, InvalidLimit, LimitError, LimitTarget, Tenant};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork_test_support::unless_unlinked;
@@ -225,4 +225,64 @@ async fn invalid_limits_and_limit_keys_are_rejected() {
         assert_matches!(refused, Err(EnqueueError::BadLimitKey(_)));
     }
     assert_eq!(mesh.limits().await.unwrap(), []);
+}
+
+#[test_macros::actix]
+async fn handler_cannot_enqueue_a_cost_above_the_burst() {
+    async fn fan_out(hook: Webhook, cx: JobContext) -> Result<(), JobError> {
+        if hook.customer != "parent" {
+            return Ok(());
+        }
+        let job = |cost| webhook("acme", false).limit_cost("llm", cost);
+        for refused in [
+            cx.enqueue(job(11)).await.map(drop),
+            cx.enqueue_detached("child", job(11)).await.map(drop),
+            cx.enqueue_batch(Batch::new().with(job(1)).with(job(11))).await.map(drop),
+            cx.mesh()?.enqueue(job(11)).await.map(drop),
+        ] {
+            assert_matches!(refused, Err(EnqueueError::Cost(CostError::AboveBurst { .. })));
+        }
+        cx.enqueue(job(10)).await?;
+        Ok(())
+    }
+    let rate = Limit::new().rate(10, Duration::from_secs(1));
+    let node = Mesh::builder("a").store(Store::memory()).limit("llm", rate).job(fan_out);
+    let test = TestMesh::start(node).await.unwrap();
+    test.mesh().enqueue(webhook("parent", false)).await.unwrap();
+    assert_eq!(test.drain().await.succeeded, 2);
+}
+
+#[test_macros::actix]
+async fn handler_pauses_only_the_key_that_it_names_or_its_only_key() {
+    type Reason = Arc<Mutex<String>>;
+    async fn refused(hook: Webhook, cx: JobContext, reason: Data<Reason>) -> Result<(), JobError> {
+        let time = Duration::from_secs(60);
+        let error = match &*hook.customer {
+            "" => cx.pause_and_snooze(time, "429").await,
+            key => cx.pause_key_and_snooze(key, time, "429").await,
+        };
+        *reason.lock().unwrap() = error.to_string();
+        Err(error)
+    }
+    let several = "429 (the job has several limit keys; to pause one, use pause_key_and_snooze)";
+    let cases: [(&[&str], &str, &[&str], &str); 4] = [
+        (&[], "", &[], "429 (the job has no limit key to pause)"),
+        (&["a"], "", &["a"], "429"),
+        (&["a", "b"], "", &[], several),
+        (&["a", "b"], "b", &["b"], "429"),
+    ];
+    for (keys, named, paused, expected) in cases {
+        let reason = Reason::default();
+        let node = Mesh::builder("a").store(Store::memory()).data(reason.clone()).job(refused);
+        let test = TestMesh::start(node).await.unwrap();
+        let job = Enqueue::new(&Webhook { customer: named.into(), fails: true });
+        test.mesh()
+            .enqueue(keys.iter().fold(job, |job, key| job.limit_cost(key, 2)))
+            .await
+            .unwrap();
+        test.drain().await;
+        let pauses = test.mesh().pauses().await.unwrap();
+        assert_eq!(Vec::from_iter(pauses.iter().map(|it| &*it.name)), paused);
+        assert_eq!(*reason.lock().unwrap(), expected);
+    }
 }

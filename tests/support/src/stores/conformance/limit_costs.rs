@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::job::costs::LimitCosts;
+use meshwork_protocol::job::costs::{CostError, LimitCosts};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::inspect::census::{CensusPart, ListLanes, ScanJobs};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::limits::pauses::PauseChange;
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope};
@@ -18,7 +19,7 @@ use crate::stores::*;
 const SECOND: Duration = Duration::from_secs(1);
 const NONE: [u64; 0] = [];
 
-fn with_costs<const N: usize>(mut job: JobSpec, costs: [(&str, u32); N]) -> JobSpec {
+pub(super) fn with_costs<const N: usize>(mut job: JobSpec, costs: [(&str, u32); N]) -> JobSpec {
     job.terms.limit_costs = Some(LimitCosts::new(costs).unwrap());
     job
 }
@@ -62,7 +63,7 @@ pub(super) async fn start_takes_its_cost_from_the_rate_of_each_key(t: Subject) {
     assert_eq!(numbers(&first), [1, 2]);
     assert_eq!(first[0].spec.terms, job(1).terms);
     assert_eq!(waits(&t, 30).await, waits_for("largé"));
-    assert_eq!(due_in(&t).await, Some(2 * SECOND));
+    assert_eq!(due_in(&t).await, Some(SECOND), "the saving is renewed");
 
     store(&t, (31..=40).map(|n| with_key(spec(n), "small"))).await;
     assert_eq!(
@@ -151,6 +152,53 @@ pub(super) async fn tokens_saved_for_a_cancelled_job_go_to_the_next_jobs(t: Subj
     assert_eq!(started_after(&t, &a, 5).await, [3, 4, 5, 6, 7, 8]);
 }
 
+/// Makes `key` save for the job `base + 2` in `queue`. The key has three tokens, and gains the other
+/// three within three hours.
+async fn save_for_hours(t: &Subject, owner: &Owner, base: u64, key: &str, queue: &str) {
+    set_limit(t, key, Some(Limit::new().rate(1, 3_600 * SECOND).burst(6))).await;
+    let job = |(n, cost)| with_costs(in_queue(base + n, queue), [(key, cost)]);
+    store(t, [(1, 3), (2, 6)].map(job)).await;
+    assert_eq!(started_after(t, owner, 0).await, [base + 1], "{key}");
+}
+
+/// Returns the jobs that start in the next `seconds`, if the node claims only when the store tells it to.
+async fn started_within(t: &Subject, owner: &Owner, seconds: u32) -> Vec<u64> {
+    let mut jobs = Vec::new();
+    for _ in 0..seconds {
+        t.clock.advance(SECOND);
+        if due_in_of(t, owner.node.as_str()).await == Some(Duration::ZERO) {
+            jobs.extend(drain(t, owner).await);
+        }
+    }
+    numbers(&jobs)
+}
+
+pub(super) async fn saving_ends_within_two_seconds_once_its_job_cannot_start(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let cases = [(0, "mail", "cancel"), (10, "video", "cancel"), (20, "video", "pause")];
+    for (base, queue, end) in cases {
+        let key = format!("{queue}/{end}");
+        save_for_hours(&t, &a, base, &key, queue).await;
+        store(&t, (3..=5).map(|n| with_key(in_queue(base + n, "mail"), &key))).await;
+        assert_eq!(started_within(&t, &a, 5).await, NONE, "{key}");
+        match end {
+            "cancel" => _ = cancel(&t, [base + 2]).await,
+            _ => _ = set_paused(&t, queue, true).await,
+        }
+        assert_eq!(started_within(&t, &a, 2).await, [base + 3, base + 4, base + 5], "{key}");
+    }
+}
+
+pub(super) async fn urgent_job_gets_saved_tokens_within_a_second(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    save_for_hours(&t, &a, 0, "k", "mail").await;
+    let urgent = |n| JobSpec { priority: 1, ..in_queue(n, "mail") };
+    for (n, job) in [(3, with_key(urgent(3), "k")), (4, with_costs(urgent(4), [("k", 2)]))] {
+        store(&t, [job]).await;
+        assert_eq!(started_within(&t, &a, 1).await, [n]);
+    }
+}
+
 pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "customer/*", at_once(1)).await;
@@ -162,6 +210,79 @@ pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: S
     assert_eq!(started_after(&t, &a, 3).await, [2]);
     assert_eq!(started_after(&t, &a, 3).await, [10]);
     assert_eq!(waits(&t, 9).await, waits_for("customer/a"));
+}
+
+/// Returns the number of jobs that are parked at `key`.
+async fn parked_at(t: &Subject, key: &str) -> u64 {
+    let lanes = ask(&t.store, ListLanes { after: None }).await.unwrap();
+    let scan = ScanJobs { part: CensusPart::Parked, lanes, max: 100_000, by_tenant: false };
+    let tallies = ask(&t.store, scan).await.unwrap();
+    tallies.iter().filter(|it| it.limit_key.as_deref() == Some(key)).map(|it| it.jobs).sum()
+}
+
+/// Runs a customer's backlog for 30 s, while three other tenants keep the provider's key saturated.
+/// Bounds the claims, and the jobs that move between the two keys, each of which is written twice.
+async fn check_work_per_start(t: Subject, customer: Limit) {
+    const BACKLOG: u64 = 3_000;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "customer", Some(customer)).await;
+    set_limit(&t, "provider", Some(Limit::new().rate(400_000, 60 * SECOND).burst(50_000))).await;
+    store(&t, [with_costs(spec(0), [("customer", 20), ("provider", 50_000)])]).await;
+    let mut running = drain(&t, &a).await;
+    let job = |n| with_costs(spec(n), [("customer", 1), ("provider", 3_000)]);
+    let other = |n| with_costs(of_tenant(n, &format!("t{}", n % 3)), [("provider", 3_000)]);
+    store(&t, (1..=BACKLOG).map(job).chain((BACKLOG + 1..BACKLOG + 100).map(other))).await;
+    assert_eq!(started_after(&t, &a, 0).await, NONE);
+    let mut parked = parked_at(&t, "customer").await;
+    assert_eq!(parked, BACKLOG);
+
+    let (mut claims, mut moves, mut starts, mut own_starts) = (0, 0, 0, 0);
+    for _ in 0..60 {
+        complete(&t, &std::mem::take(&mut running)).await;
+        t.clock.advance(SECOND / 2);
+        loop {
+            running.extend(run(&t, &a, 16).await);
+            let before = std::mem::replace(&mut parked, parked_at(&t, "customer").await);
+            (claims, moves) = (claims + 1, moves + before.abs_diff(parked));
+            assert!(claims <= 300, "{claims} claims for {starts} starts");
+            if due_in(&t).await != Some(Duration::ZERO) {
+                break;
+            }
+        }
+        starts += running.len();
+        own_starts += numbers(&running).iter().filter(|n| **n <= BACKLOG).count() as u64;
+    }
+    let counts = format!("{claims} claims, {moves} moves, {own_starts} of {starts} starts");
+    assert!(starts >= 60 && own_starts >= 8, "{counts}");
+    assert!(claims <= 4 * starts && moves <= 8 * own_starts, "{counts}");
+}
+
+pub(super) async fn backlog_between_two_rates_costs_little_work_per_start(t: Subject) {
+    check_work_per_start(t, Limit::new().rate(20, 60 * SECOND)).await;
+}
+
+pub(super) async fn backlog_between_a_concurrency_and_a_rate_costs_little_work_per_start(
+    t: Subject,
+) {
+    check_work_per_start(t, Limit::new().concurrency(1)).await;
+}
+
+pub(super) async fn key_passes_one_turn_per_second_to_a_key_that_is_not_narrower(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, key, other, width) in [(0, "k", "wider", 5), (10, "l", "equal", 1)] {
+        set_limit(&t, key, at_once(1)).await;
+        set_limit(&t, other, at_once(width)).await;
+        store(&t, [with_key(spec(base), key)]).await;
+        let first = drain(&t, &a).await;
+        store(&t, (1..=3).map(|n| with_costs(spec(base + n), [(key, 1), (other, 1)]))).await;
+        store(&t, [with_key(spec(base + 4), key)]).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{other}");
+        assert!(pause(&t, LimitScope::Key, other, PauseChange::UntilResumed).await);
+        complete(&t, &first).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{other}");
+        assert_eq!(started_within(&t, &a, 2).await, NONE, "{other}");
+        assert_eq!(started_within(&t, &a, 1).await, [base + 4], "{other}");
+    }
 }
 
 pub(super) async fn cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid(t: Subject) {
@@ -201,4 +322,21 @@ pub(super) async fn insert_leaves_a_job_with_costs_to_a_claim(t: Subject) {
         NewJob { claim: true, start: true, ..unclaimed(with_costs(spec(1), [("k", 2)]), "a") };
     assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Unclaimed]);
     assert_eq!(take(&t, &a).await, [1]);
+}
+
+pub(super) async fn costs_are_checked_against_the_current_rule_of_each_key(t: Subject) {
+    let check = async |key: &str, cost| {
+        let costs = [LimitCosts::new([("z", 1)]), LimitCosts::new([("a", 1), (key, cost)])];
+        ask(&t.store, CheckCosts { costs: costs.map(Result::unwrap).into() }).await.unwrap()
+    };
+    assert_eq!(check("k/a", 99).await, Ok(()));
+    set_limit(&t, "*", tokens(3)).await;
+    set_limit(&t, "k/*", Some(Limit::new().rate(5, SECOND))).await;
+    set_limit(&t, "k/é", tokens(7)).await;
+    set_limit(&t, "k/permits", at_once(1)).await;
+    for (key, burst) in [("j", 3), ("k/a", 5), ("k/é", 7)] {
+        let refused = CostError::AboveBurst { key: key.into(), cost: burst + 1, burst };
+        assert_eq!((check(key, burst).await, check(key, burst + 1).await), (Ok(()), Err(refused)));
+    }
+    assert_eq!(check("k/permits", 99).await, Ok(()));
 }

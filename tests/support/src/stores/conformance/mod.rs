@@ -424,10 +424,16 @@ cases! {
         job_holds_one_permit_of_each_key_or_none,
         cheap_jobs_do_not_starve_a_costly_one,
         tokens_saved_for_a_cancelled_job_go_to_the_next_jobs,
+        saving_ends_within_two_seconds_once_its_job_cannot_start,
+        urgent_job_gets_saved_tokens_within_a_second,
         customer_at_its_own_limit_does_not_hold_up_a_shared_key,
+        backlog_between_two_rates_costs_little_work_per_start,
+        backlog_between_a_concurrency_and_a_rate_costs_little_work_per_start,
+        key_passes_one_turn_per_second_to_a_key_that_is_not_narrower,
         cost_above_a_lowered_burst_starts_on_a_full_bucket_and_is_repaid,
         pausing_any_key_of_a_job_holds_it,
         insert_leaves_a_job_with_costs_to_a_claim,
+        costs_are_checked_against_the_current_rule_of_each_key,
     }
     pauses {
         pause_holds_back_only_its_own_jobs_and_ends_on_time,
@@ -508,6 +514,7 @@ cases! {
         census_with_a_small_budget_reads_the_newest_dead_jobs_first,
         a_scan_reads_no_more_jobs_than_it_is_asked_to,
         a_census_finds_unserved_jobs_and_reached_limits,
+        census_counts_the_tokens_and_permits_of_jobs_with_costs,
         census_does_not_report_a_limit_if_its_jobs_only_wait_for_free_slots,
         only_one_node_at_a_time_can_claim_the_right_to_take_the_census,
     }

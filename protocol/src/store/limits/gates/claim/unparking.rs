@@ -76,7 +76,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     }
 
     /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
-    /// belong to tenants at a limit. Returns whether it unparked any.
+    /// belong to tenants at a limit. Postpones the wakes of resting keys instead. Returns whether it
+    /// unparked any job.
     pub(super) fn unpark_more(
         &mut self,
         backlogs: &mut Vec<ParkedBacklog>,
@@ -84,7 +85,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
         let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
         for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
-            let is_unused = self.meter.readings[gate].room() > 0
+            let has_room = self.meter.readings[gate].room() > 0;
+            if has_room && self.resting.contains(&gate) {
+                self.wakes.entry((wake.lane, wake.key)).or_insert(self.now_ms + WAKE_FALLBACK_MS);
+                continue;
+            }
+            let is_unused = has_room
                 && !self.rivals.contested.contains(&gate)
                 && !self.closed.contains(&wake.lane);
             let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);
@@ -229,8 +235,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ParkedJob { job, cost, .. } in jobs {
             let ahead = turn.tokens + reading.saved_before(*job);
             if !reading.has_tokens(ahead, *cost) {
+                // The job may be cancelled or overtaken long before its tokens are there.
+                let ready_ms = reading.tokens_at(ahead, *cost, self.now_ms);
                 turn.ready_ms =
-                    (turn.unparked == 0).then(|| reading.tokens_at(ahead, *cost, self.now_ms));
+                    (turn.unparked == 0).then_some(ready_ms.min(self.now_ms + WAKE_FALLBACK_MS));
                 break;
             }
             (turn.unparked, turn.tokens) = (turn.unparked + 1, turn.tokens + cost);

@@ -4,7 +4,8 @@
 -- error to keep. Unparking makes it queued, and it is then *offered*: it keeps the 9 until it is
 -- claimed, so that later claims do not unpark further jobs for the same room.
 --
--- A job with several limit keys is parked at one that has refused it, which `limit_key` then names.
+-- A job with several limit keys is parked at one that has refused it, which `limit_key` then names. If
+-- another key refuses it once it is offered, it moves there. Its backlog then rests for a second, unless that key is narrower.
 --
 -- Invariant: a transaction that parks jobs adds a row for their backlog to `limit_wakes`, and one
 -- that deletes such a row adds another if it sees parked jobs. Rows are never updated and need not
@@ -117,7 +118,8 @@ BEGIN
         ) p(id, key, rank) ORDER BY p.id, p.rank, p.key
     ),
     free AS MATERIALIZED (
-        SELECT s.*, p.key FROM places p CROSS JOIN LATERAL (
+        SELECT s.*, p.key, CASE WHEN s.offered_by <> p.key THEN meshwork.width(p.key) < meshwork.width(s.offered_by) END AS is_narrower
+        FROM places p CROSS JOIN LATERAL (
             SELECT s.id, s.handler, s.limit_costs IS NOT NULL AS has_costs, CASE WHEN s.due_by = {PARKED} THEN s.limit_key END AS offered_by
             FROM ONLY meshwork.job_states s WHERE s.id = p.id AND s.state + 0 = {QUEUED} FOR NO KEY UPDATE SKIP LOCKED
         ) s
@@ -128,9 +130,10 @@ BEGIN
         FROM free f WHERE s.id = ANY (ARRAY[f.id])
     )
     SELECT gating.moved + count(*), gating.grown || array_agg(DISTINCT ROW(f.key, f.handler)::meshwork.backlog),
-        gating.drawn || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE f.offered_by <> f.key),
+        gating.drawn || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE f.is_narrower),
+        gating.resting || array_agg(DISTINCT ROW(f.offered_by, f.handler)::meshwork.backlog) FILTER (WHERE NOT f.is_narrower),
         gating.has_costs OR bool_or(f.has_costs) IS TRUE
-    INTO gating.moved, gating.grown, gating.drawn, gating.has_costs FROM free f;
+    INTO gating.moved, gating.grown, gating.drawn, gating.resting, gating.has_costs FROM free f;
 END $$;
 
 -- Finds the backlogs in `lanes` whose key may have room: those whose time has come, and those that were added or last
@@ -334,7 +337,8 @@ BEGIN
         WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
         UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ROW(
             t.key, t.handler, CASE WHEN t.is_closed THEN 0 ELSE t.need END,
-            CASE WHEN t.fits THEN me.steady_ms ELSE t.ready_ms END + {WAKE_FALLBACK_MS}, ARRAY[-t.priority::bigint, t.due_ms, t.seq]
+            CASE WHEN t.fits THEN me.steady_ms ELSE least(t.ready_ms, me.steady_ms + {WAKE_FALLBACK_MS}) END + {WAKE_FALLBACK_MS},
+            ARRAY[-t.priority::bigint, t.due_ms, t.seq]
         )::meshwork.saving FROM turns t WHERE t.nth = 1 AND t.has_rate AND (t.need > 1 OR NOT t.fits)
     LOOP
         IF r.area IS NULL THEN
@@ -363,8 +367,8 @@ END $$;
 -- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
 -- backlog of a paused key rests until the pause ends.
 --
--- Nodes claim again when a saving has its tokens. They also do after a job with costs has joined or left a backlog, so that
--- the key saves for its next job.
+-- Nodes claim again when a saving has its tokens, or after a second to renew it. They also do after a job with costs has
+-- joined or left a backlog, so that the key saves for its next job.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
@@ -375,6 +379,7 @@ BEGIN
             CASE WHEN p.end_ms IS NOT NULL THEN p.end_ms
                 WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
                 WHEN n.is_undecided THEN 0
+                WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
                 WHEN n.ready_ms IS NOT NULL AND (gating.is_crowded OR m.unstarted = 0) THEN n.ready_ms
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
@@ -388,8 +393,9 @@ BEGIN
             CASE WHEN p.end_ms IS NOT NULL THEN nullif(p.end_ms, {UNTIL_RESUMED})
                 WHEN n.is_missed AND g.label = ANY (gating.contested) THEN now_ms + {RIVAL_CHECK_MS}
                 WHEN g.label IS NULL OR n.is_missed THEN 0
-                WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN n.is_undecided THEN 0
+                WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
+                WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
             END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for,
             EXISTS (
@@ -397,10 +403,10 @@ BEGIN
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             ) AS has_jobs
         FROM (
-            SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown FROM (
-                SELECT *, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false FROM unnest(gating.drawn)
-                UNION ALL SELECT *, true, true FROM unnest(gating.grown)
-            ) b(key, lane, has_changed, has_grown) GROUP BY 1, 2
+            SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown, bool_or(rests) AS rests FROM (
+                SELECT *, false, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false, false FROM unnest(gating.drawn)
+                UNION ALL SELECT *, true, true, false FROM unnest(gating.grown) UNION ALL SELECT *, false, false, true FROM unnest(gating.resting)
+            ) b(key, lane, has_changed, has_grown, rests) GROUP BY 1, 2
         ) b
         LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
         CROSS JOIN LATERAL meshwork.measure(g, NULL, gating.pending, now_ms) m
@@ -408,10 +414,8 @@ BEGIN
         CROSS JOIN LATERAL (
             SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed,
                 m.room > 0 AND b.has_changed AND gating.has_costs AS is_undecided,
-                CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN least(
-                    -- The jobs for which tokens are reserved or saved may never start.
-                    v.until_ms - {WAKE_FALLBACK_MS}, CASE WHEN m.unstarted > 0 OR m.tokens >= v.tokens THEN now_ms + {WAKE_FALLBACK_MS} END
-                ) END AS ready_ms
+                CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN v.until_ms - {WAKE_FALLBACK_MS}
+                END AS ready_ms
         ) n
         -- Another claim may just have deleted the pause, because it has ended.
         CROSS JOIN LATERAL (SELECT CASE WHEN g.concurrency = 0 THEN coalesce(meshwork.pause_end(0, b.key), 0) END AS end_ms) p
@@ -420,7 +424,10 @@ BEGIN
         SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
             SELECT count(*) = 1 AND bool_and(
                 w.rules = me.limits_version AND w.check_ms = b.check_ms AND w.full_at IS NOT DISTINCT FROM b.full_at
-                AND (w.saved_until_ms, w.saved_for) IS NOT DISTINCT FROM (b.saved_until_ms, b.saved_for)
+                AND w.saved_for IS NOT DISTINCT FROM b.saved_for AND (
+                    w.saved_until_ms IS NOT DISTINCT FROM b.saved_until_ms
+                    OR w.saved_until_ms BETWEEN now_ms + {WAKE_FALLBACK_MS} + 1 AND b.saved_until_ms
+                ) IS TRUE
                 AND (w.wake_ms IS NOT DISTINCT FROM b.wake_ms OR w.wake_ms BETWEEN now_ms + 1 AND b.wake_ms) IS TRUE
             ) FROM (SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane LIMIT 2) w
         ) IS NOT TRUE
