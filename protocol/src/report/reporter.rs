@@ -21,6 +21,10 @@ use crate::wire::survey::JobScope;
 /// The time between the reports of a node that has just started, so that its rates appear at once.
 const FIRST_REPORTS_EVERY: Duration = Duration::from_secs(1);
 
+/// How long a report repeats the last error. Its text can hold a customer's data, which must not stay in
+/// the store after the customer was erased.
+const LAST_ERROR_KEPT: Duration = Duration::from_secs(300);
+
 /// The state of a node at one moment.
 #[derive(Debug, Default)]
 pub struct Observed {
@@ -54,7 +58,8 @@ pub struct Reporter {
     observed: Instant,
     /// The periods between observations, each with its beginning, oldest first.
     periods: VecDeque<(Instant, RecentAttempts)>,
-    last_error: Option<LastError>,
+    /// The last error, and when it was observed.
+    last_error: Option<(Instant, LastError)>,
     /// The report that is known to be in the store, and its generation.
     stored: Option<(Generation, NodeReport)>,
 }
@@ -88,7 +93,8 @@ impl Reporter {
             links,
             mut unlinked,
         } = observed;
-        self.last_error = attempts.last_error.take().or(self.last_error.take());
+        self.last_error = attempts.last_error.take().map(|it| (now, it)).or(self.last_error.take());
+        self.last_error.take_if(|(at, _)| *at + LAST_ERROR_KEPT <= now);
         self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
         // Allow half of the shortest period as slack, because timers fire late.
         let oldest = now - (RATE_WINDOW + FIRST_REPORTS_EVERY / 2);
@@ -117,7 +123,7 @@ impl Reporter {
             moving: self.moving_queues(now),
             quarantined,
             exclusions,
-            last_error: self.last_error.clone(),
+            last_error: self.last_error.clone().map(|(_, error)| error),
             links: Some(links),
             unlinked,
         };
@@ -260,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_names_the_busiest_queues_and_keeps_the_last_error() {
+    fn a_report_names_the_busiest_queues_and_keeps_the_last_error_for_a_time() {
         let queue = |n: usize| QueueName::new(format!("{n:064}")).unwrap();
         let handler = "h".repeat(64).parse().unwrap();
         let scope = JobScope::new("h".repeat(64).parse().unwrap(), "t".repeat(64).parse().ok());
@@ -277,5 +283,14 @@ mod tests {
         node.run(0, 100);
         let later = node.observe(Observed { running: 1, ..Observed::default() }).unwrap();
         assert_eq!((later.queues, later.last_error), (vec![], report.last_error));
+        assert_eq!(
+            node.run(0, 400).len(),
+            2,
+            "one report without the job, and one without the error"
+        );
+        assert_eq!(
+            node.observe(Observed { running: 1, ..Observed::default() }).unwrap().last_error,
+            None
+        );
     }
 }
