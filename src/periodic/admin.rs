@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_actors::jobs::detached::Placer;
+use meshwork_actors::request::enqueue::UntypedEnqueue;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Tenant};
 use meshwork_protocol::overview::attention::Attention;
@@ -14,8 +15,8 @@ use meshwork_protocol::schedule::record::{TickOutcome, edit, removal};
 use meshwork_protocol::schedule::{ScheduleRecord, ScheduleRun, ScheduleSource, Timetable, key};
 use meshwork_protocol::sort::{CollectOrdered, OrderBy};
 use meshwork_protocol::store::{
-    Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, ScheduleSelection, StoreError,
-    StoreResult, Swapped,
+    CheckCosts, Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, ScheduleSelection,
+    StoreError, StoreResult, Swapped,
 };
 
 use super::cron::Schedule;
@@ -148,6 +149,10 @@ impl ScheduleAdmin<'_> {
     ) -> ChangeResult<bool> {
         // Schedules follow the same naming rule as handlers.
         HandlerName::new(name)?;
+        if let Ok(UntypedEnqueue { limit_costs: Some(costs), .. }) = template::decode(&job.json) {
+            let fits = self.0.call(CheckCosts { costs: vec![costs] }).await?;
+            fits.map_err(|error| ScheduleChangeError::BadJob(error.to_string()))?;
+        }
         let definition = schedule.define(
             job.tenant,
             name.into(),

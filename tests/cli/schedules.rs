@@ -94,3 +94,14 @@ fn printed_schedules_round_trip() {
     assert!(printed.contains(r#"arguments = { "to" = ["x", { "n" = 1.5 }] }"#), "{printed}");
     assert_eq!(shell.run(0, "meshwork node --config again --print-config"), printed);
 }
+
+#[test]
+fn schedule_whose_cost_can_never_fit_is_refused() {
+    let shell = ShellDir::new();
+    shell.run(0, "meshwork migrate && meshwork limits set llm --rate 100/1s");
+    let add = |cost| {
+        format!(r#"meshwork schedules add r '0 6 * * *' h --limit-costs '{{"llm": {cost}}}'"#)
+    };
+    shell.assert_prints(1, &add(101), "burst of 100");
+    shell.run(0, &add(100));
+}

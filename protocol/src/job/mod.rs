@@ -48,7 +48,8 @@ pub const CONTINUING: &str = "continuing in a new run";
 /// being undone.
 pub const AWAITING_KEY: &str = "the previous flow with its unique key is being compensated";
 
-const SCHEDULE_ORIGIN: &str = "(schedule)";
+/// The text of [`schedule_origin`].
+pub const SCHEDULE_ORIGIN: &str = "(schedule)";
 
 /// Returns the placeholder node name that is stored as the `origin` of jobs that schedules enqueue.
 pub fn schedule_origin() -> NodeId {

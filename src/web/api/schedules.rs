@@ -153,6 +153,7 @@ mod enabled {
             ScheduleChangeError::Store(error) => error.into(),
             ScheduleChangeError::Unknown(_) => ApiError::not_found(error.to_string()),
             ScheduleChangeError::Ambiguous { .. } => ApiError::bad("tenant", error),
+            ScheduleChangeError::BadJob(_) => ApiError::bad("job", error),
             ScheduleChangeError::BadName(_) => ApiError::bad("name", error),
             ScheduleChangeError::BadExpression { .. } => ApiError::bad("cron", error),
             _ => ApiError::conflict(error.to_string()),

@@ -51,6 +51,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "ENVELOPE_MARKER" => &r#"E'\x7b"\\u0024encrypted":"'"#,
 
         "FAILURE_SUFFIX" => &store::jobs::failures::FAILURE_SUFFIX,
+        "SCHEDULE_ORIGIN" => &meshwork_protocol::job::SCHEDULE_ORIGIN,
         "FAILURE_ORIGIN" => &store::jobs::failures::FAILURE_ORIGIN,
         "EXPIRED_ERROR" => &store::jobs::failures::EXPIRED_ERROR,
 

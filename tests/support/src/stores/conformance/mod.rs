@@ -236,6 +236,7 @@ cases! {
         only_an_edit_changes_the_edition_of_schedules,
         schedules_are_selected_by_each_of_their_indexes,
         only_one_of_several_concurrent_writes_to_a_schedule_inserts_its_jobs,
+        tick_is_stored_although_its_cost_exceeds_the_burst,
     }
     cancellation {
         unstarted_jobs_are_cancelled_immediately,

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use meshwork_protocol::job::JobState;
+use meshwork_protocol::job::{JobSpec, JobState, schedule_origin};
 use meshwork_protocol::schedule::key;
+use meshwork_protocol::store::limits::rules::Limit;
 use meshwork_protocol::store::*;
 
+use super::limit_costs::with_costs;
+use super::mesh_limits::set_limit;
 use crate::stores::*;
 
 fn swap(key: &str, expected: Option<i64>, version: i64) -> SwapSchedule {
@@ -124,6 +127,16 @@ pub(super) async fn only_one_of_several_concurrent_writes_to_a_schedule_inserts_
     assert_eq!((stored.len(), state(&t.store, 1).await), (1, JobState::Queued));
     // A node that does not store its schedules may have enqueued the tick already.
     assert_eq!(ask(&t.store, tick(11, 12, 1)).await, Ok(Swapped::Yes));
+    let [a] = register(&t.store, ["a"]).await;
+    assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
+}
+
+pub(super) async fn tick_is_stored_although_its_cost_exceeds_the_burst(t: Subject) {
+    set_limit(&t, "llm", Some(Limit::new().rate(100, Duration::from_secs(1)))).await;
+    assert_eq!(ask(&t.store, swap("k", None, 1)).await, Ok(Swapped::Yes));
+    let job = with_costs(JobSpec { origin: schedule_origin(), ..spec(1) }, [("llm", 5_000)]);
+    let insert = Some(Insert { owner: owner("nobody", 0), jobs: vec![unclaimed(job, "a")] });
+    assert_eq!(ask(&t.store, SwapSchedule { insert, ..tick(1, 2, 1) }).await, Ok(Swapped::Yes));
     let [a] = register(&t.store, ["a"]).await;
     assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
 }

@@ -45,7 +45,7 @@ END $$;
 
 -- Returns what is wrong with a job's limit keys and their costs, or null. `LimitCosts` and `Rules::check_costs` in
 -- `meshwork-protocol` are the specification.
-CREATE OR REPLACE FUNCTION meshwork.costs_problem(costs jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION meshwork.costs_problem(costs jsonb, must_fit boolean) RETURNS text LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN 'limit_costs: ' || CASE WHEN jsonb_typeof(costs) <> 'object' THEN 'expected an object of integers' ELSE (
         SELECT CASE WHEN count(*) NOT BETWEEN 1 AND {LIMIT_KEYS_MAX} THEN
@@ -59,7 +59,7 @@ BEGIN
             ELSE (
                 SELECT format(
                     'the cost of %s is %s, but its limit has a burst of %s; raise the burst, or split the job', to_json(e.key), e.value, b.burst
-                ) FROM meshwork.rule(0, e.key) l, coalesce(l.burst, l.rate) b(burst) WHERE e.value::integer > b.burst
+                ) FROM meshwork.rule(0, e.key) l, coalesce(l.burst, l.rate) b(burst) WHERE must_fit AND e.value::integer > b.burst
             )
         END) END FROM jsonb_each(costs) e
     ) END;
@@ -199,7 +199,8 @@ BEGIN
             limit_costs := jsonb_build_object(enqueue.limit_key, 1) || enqueue.limit_costs;
         END IF;
         limit_key := NULL;
-        problem := meshwork.costs_problem(enqueue.limit_costs);
+        -- A tick has no caller to refuse, and its schedule must go on after a limit was lowered.
+        problem := meshwork.costs_problem(enqueue.limit_costs, enqueue.origin IS DISTINCT FROM '{SCHEDULE_ORIGIN}');
     END IF;
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
