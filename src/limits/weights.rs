@@ -17,7 +17,8 @@ impl MeshHandle {
     ///
     /// # Errors
     ///
-    /// Returns [`WeightError`] if `weight` is not between 1 and 1,000, or if the store request fails.
+    /// Returns [`WeightError`] if `weight` is not between 1 and 1,000, if the name ends with `*`, or if
+    /// the store request fails.
     ///
     /// # Examples
     ///

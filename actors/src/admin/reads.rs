@@ -8,6 +8,7 @@ use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::job::encoding::MailKind;
+use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::redaction::ChildHandlers;
 use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};
@@ -78,6 +79,9 @@ pub struct Listed {
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<WaitReason>,
+    /// The handler's latest report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
 }
 
 classify! { Listed:
@@ -178,10 +182,11 @@ impl Admin<'_> {
         let queued: Vec<_> = jobs.iter().map(|job| (&job.summary, Some(&job.queue))).collect();
         let mut waits = self.waits(&queued).await?;
         let listed = jobs.into_iter().zip(options).map(|(hit, options)| {
-            let Hit { mut summary, queue, readiness, .. } = hit;
+            let Hit { mut summary, queue, readiness, progress, .. } = hit;
             let status = JobStatus::of(summary.state, readiness);
             let waits_for = waits.remove(&summary.id).unwrap_or_default();
-            Listed { halted: take_halt(&mut summary), summary, status, queue, options, waits_for }
+            let halted = take_halt(&mut summary);
+            Listed { summary, status, halted, queue, options, waits_for, progress }
         });
         Ok(listed.collect())
     }

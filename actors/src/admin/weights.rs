@@ -14,6 +14,9 @@ pub enum WeightError {
     /// The weight is out of range. Nothing was changed.
     #[error(transparent)]
     Invalid(#[from] OptionsError),
+    /// The name ends with `*`, as a limit's pattern does. Nothing was changed.
+    #[error("`{0}` looks like a pattern, but a weight applies to one tenant; use its exact name")]
+    Pattern(Tenant),
     /// The store request failed. The change may or may not have been applied, and it is safe to
     /// repeat it.
     #[error(transparent)]
@@ -24,6 +27,9 @@ impl Admin<'_> {
     /// Stores a tenant's weight. Returns whether it has changed.
     pub async fn set_weight(self, tenant: &Tenant, weight: u32) -> Result<bool, WeightError> {
         TenantOptions::new().weight(weight).check()?;
+        if tenant.as_str().ends_with('*') {
+            return Err(WeightError::Pattern(tenant.clone()));
+        }
         Ok(self.store.call(SetWeight { tenant: tenant.clone(), weight: Some(weight) }).await?)
     }
 

@@ -9,6 +9,7 @@ use encoding_rs::Encoding;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::options::{parse_delay, parse_start};
 use meshwork_protocol::store::inspect::search::WaitFilter;
@@ -166,7 +167,7 @@ pub(crate) struct JobsArgs {
 
     /// List newest first, and miss no job whose status changes meanwhile. Slow in a large database.
     /// Without this, --status lists waiting jobs by handler and queue
-    #[arg(long, requires = "status")]
+    #[arg(long, conflicts_with = "id")]
     pub(crate) newest_first: bool,
 
     /// Maximum number of jobs to list; 0 lists all
@@ -210,15 +211,6 @@ pub(crate) struct FilterArgs {
 
     #[command(flatten)]
     of: OfArgs,
-
-    /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
-    /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
-    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    since: Option<PastTime>,
-
-    /// Only jobs enqueued more than this long ago, or before this date or time
-    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    older_than: Option<PastTime>,
 }
 
 /// The ids of the flags in [`FilterArgs`]. Clap makes no group of a struct that flattens another.
@@ -241,15 +233,13 @@ const FILTERS: [&str; 15] = [
 ];
 
 impl FilterArgs {
-    pub(crate) fn query(&self, now_ms: u64) -> JobQuery {
+    pub(crate) fn query(&self) -> JobQuery {
         let mut query = self.of.query(&self.status);
         query.halted = self.halted;
         query.key.clone_from(&self.key);
         query.unique.clone_from(&self.unique);
         query.metadata.clone_from(&self.metadata);
         query.waits_for.clone_from(&self.waits_for);
-        query.accepted_from_ms = self.since.map(|past| past.unix_ms(now_ms));
-        query.accepted_before_ms = self.older_than.map(|past| past.unix_ms(now_ms));
         query
     }
 }
@@ -293,6 +283,15 @@ pub(crate) struct OfArgs {
     /// Omit children, compensations, and the messages and timers of actors
     #[arg(long)]
     pub(crate) top_level: bool,
+
+    /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
+    /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    since: Option<PastTime>,
+
+    /// Only jobs enqueued more than this long ago, or before this date or time
+    #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
+    older_than: Option<PastTime>,
 }
 
 impl OfArgs {
@@ -300,6 +299,9 @@ impl OfArgs {
     pub(crate) fn query(&self, statuses: &[JobStatus]) -> JobQuery {
         let mut query = JobQuery::default();
         query.statuses = statuses.to_vec();
+        let now_ms = unix_ms();
+        query.accepted_from_ms = self.since.map(|past| past.unix_ms(now_ms));
+        query.accepted_before_ms = self.older_than.map(|past| past.unix_ms(now_ms));
         Self {
             handler: query.handler,
             tenant: query.tenant,
@@ -308,6 +310,8 @@ impl OfArgs {
             arguments: query.arguments,
             flow_version: query.version,
             top_level: query.top_level,
+            since: _,
+            older_than: _,
         } = self.clone();
         query
     }
@@ -439,17 +443,23 @@ pub(crate) struct UpdateArgs {
                   The exit status is 1 when a job has already finished or does not exist.",
     after_help = "Examples:\n  \
                   meshwork cancel 019b2a5e-3c1f-7000-8000-0123456789ab\n  \
-                  meshwork jobs --status scheduled --limit 0 --json |\n    \
-                  jq -r .id | xargs meshwork cancel"
+                  meshwork cancel --all --tenant acme --status scheduled"
 )]
 pub(crate) struct CancelArgs {
     /// Ids of the jobs to cancel
-    #[arg(required = true)]
+    #[arg(required_unless_present = "all", conflicts_with = "all", conflicts_with_all = FILTERS)]
     pub(crate) ids: Vec<JobId>,
 
     /// Drop the compensations that these flows and their children have registered so far
     #[arg(long)]
     pub(crate) no_compensation: bool,
+
+    /// Cancel all unfinished jobs, or those that match the following options
+    #[arg(long)]
+    pub(crate) all: bool,
+
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

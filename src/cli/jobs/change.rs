@@ -21,11 +21,34 @@ use crate::cli::text::print;
 /// Cancels jobs.
 pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
-        if args.no_compensation {
-            admin.drop_compensations(args.ids.clone()).await?;
+        let cancel = async |jobs: Vec<JobId>| {
+            if args.no_compensation {
+                admin.drop_compensations(jobs.clone()).await?;
+            }
+            admin.apply(BulkAction::Cancel, jobs).await
+        };
+        if !args.all {
+            let done = cancel(args.ids.clone()).await?;
+            return report(admin, BulkAction::Cancel, &args.ids, &done, args.store.json).await;
         }
-        let done = admin.apply(BulkAction::Cancel, args.ids.clone()).await?;
-        report(admin, BulkAction::Cancel, &args.ids, &done, args.store.json).await
+        let (query, mut count, mut cursor) = (args.filter.query(), 0, None);
+        let result = loop {
+            match admin.apply_to_query(BulkAction::Cancel, &query, cursor, &cancel).await {
+                Ok(part) => (count, cursor) = (count + part.changed, part.next),
+                Err(error) => break Err(error),
+            }
+            if cursor.is_none() {
+                break Ok(());
+            }
+        };
+        admin.mark_job(count > 0, BulkAction::Cancel.mark(&[])).await;
+        result
+            .map_err(|error| format!("{error}; {count} jobs were cancelled before this error"))?;
+        output::out(&match args.store.json {
+            true => json!({ "cancelled": count }).to_string(),
+            false => format!("cancelled: {count}"),
+        });
+        Ok(ExitCode::SUCCESS)
     })
 }
 

@@ -1,7 +1,10 @@
 //! Implements `meshwork erase`, which deletes all data of a tenant.
 
+use std::pin::pin;
 use std::process::ExitCode;
+use std::time::Duration;
 
+use actix_rt::time::timeout;
 use clap::Args;
 use meshwork_protocol::store::erasure::Erased;
 use serde_json::json;
@@ -9,6 +12,9 @@ use serde_json::json;
 use crate::Tenant;
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::{database, output};
+
+/// How long the command runs before it explains what it may be waiting for.
+const QUIET_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Args, Clone, Debug)]
 #[command(
@@ -31,7 +37,17 @@ pub(crate) struct EraseArgs {
 /// Runs the command.
 pub(crate) fn run(EraseArgs { tenant, store }: &EraseArgs) -> ExitCode {
     database::with_client(store.db.as_ref().into(), async |client| {
-        let erased = client.erase_tenant(tenant).await?;
+        let mut erasure = pin!(client.erase_tenant(tenant));
+        let erased = match timeout(QUIET_FOR, &mut erasure).await {
+            Ok(erased) => erased?,
+            Err(_) => {
+                output::err(&format!(
+                    "still erasing; `meshwork jobs --tenant {tenant}` lists what is left. A running job \
+                     stays until a node ends it, and a prerequisite until its dependants have finished"
+                ));
+                erasure.await?
+            }
+        };
         let Erased { jobs, actors, schedules, .. } = erased;
         output::out(&if store.json {
             json!({ "tenant": tenant, "erased": erased }).to_string()

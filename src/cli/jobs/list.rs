@@ -56,7 +56,7 @@ async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode
 
 async fn list(admin: Admin<'_>, args: &JobsArgs) -> Fallible<ExitCode> {
     let now_ms = unix_ms();
-    let mut query = args.filter.query(now_ms);
+    let mut query = args.filter.query();
     query.newest_first = args.newest_first;
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
     let mut pages = admin.pages(query);

@@ -357,6 +357,7 @@ mod tests {
         let status = JobStatus::of(summary.state, Readiness::Early);
         let queue = QueueName::default_queue();
         Listed {
+            progress: None,
             summary,
             status,
             halted: false,

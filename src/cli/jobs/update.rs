@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use meshwork_actors::admin::Admin;
-use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::inspect::search::SkippedJob;
 use meshwork_protocol::store::{BulkAction, JobUpdate};
 use serde_json::json;
@@ -34,7 +33,7 @@ async fn update_matching(
     args: &UpdateArgs,
     update: &JobUpdate,
 ) -> Fallible<ExitCode> {
-    let query = args.filter.query(unix_ms());
+    let query = args.filter.query();
     let (mut updated, mut skipped, mut shown, mut cursor) = (0, 0, Vec::new(), None);
     let result = loop {
         let part = match admin.update_matching(&query, update, cursor).await {

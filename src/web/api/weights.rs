@@ -33,7 +33,7 @@ pub(super) async fn set(call: ApiRequest) -> ApiResult {
     let has_changed =
         call.page.admin().set_weight(&tenant, weight).await.map_err(|error| match error {
             WeightError::Store(error) => error.into(),
-            error => body.bad("weight", error),
+            error => ApiError::bad("name", error),
         })?;
     call.changed(has_changed, TenantWeight::outcome(&tenant, Some(weight)))
 }

@@ -60,6 +60,7 @@ pub fn manage_limits(db: &[&str]) {
         ("limits set a", 2, "--concurrency"),
         ("limits remove partner/acme", 1, "there is no limit of key partner/acme"),
         ("weights set acme 0", 2, "0 is not in 1..=1000"),
+        ("weights set * 3", 1, "use its exact name"),
         ("weights remove acme", 1, "tenant acme has no stored weight"),
         ("pause --limit partner/*", 2, "use one exact name"),
         ("pause --tenant acme --for 366d", 2, "must be at most 365 days"),
