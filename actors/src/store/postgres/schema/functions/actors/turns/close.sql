@@ -77,7 +77,7 @@ BEGIN
         SELECT unnest(k.turns) FROM (
             SELECT u.tenant, u.queue, u.handler, array_agg(u.turn) AS turns
             FROM meshwork.calls_of(turns, NULL, texts, NULL) u GROUP BY 1, 2, 3 OFFSET 0
-        ) k WHERE meshwork.is_restricted(me, NULL, k.tenant, k.queue, k.handler)
+        ) k WHERE meshwork.is_restricted(me, NULL, NULL, k.tenant, k.queue, k.handler)
     LOOP
         verdicts[turn] := 'declined';
     END LOOP;
