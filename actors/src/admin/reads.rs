@@ -87,6 +87,7 @@ pub struct Listed {
 classify! { Listed:
     public(status, halted, queue),
     summary => nested(),
+    progress => nested(),
     waits_for => nested(),
     options => options(summary.handler.as_str()),
 }

@@ -108,7 +108,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // Bit 8 marks a store that has pauses of limit keys or tenants.
         "HAS_PAUSES" => &0b1_0000_0000,
         "UNTIL_RESUMED" => &limits::pauses::UNTIL_RESUMED,
-        "LOWER_EVERY" => &meshwork_protocol::store::bounds::LOWER_EVERY,
+        "LOWER_EVERY" => &store::bounds::LOWER_EVERY,
         "PAUSES_FORGOTTEN_MAX" => &limits::bounds::PAUSES_FORGOTTEN_MAX,
 
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
