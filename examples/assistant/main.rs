@@ -28,7 +28,7 @@ use meshwork::{Schedule, Tenant};
 
 use self::process::{Worker, work_if_worker};
 use self::provider::{Call, Provider, TOKENS};
-use self::service::{Words, ask};
+use self::service::{Answer, Words, ask};
 
 const CUSTOMERS: usize = 200;
 
@@ -65,6 +65,7 @@ async fn run(folder: &Path, each: usize) -> Result<()> {
     let keys = read_payload_key_file(folder.join("payload.key"))?;
     let store = Store::sqlite(folder.join("jobs.db")).encrypted(keys);
     let web = Mesh::builder("web").bind("127.0.0.1:0").store(store).slots(0);
+    let web = web.job_elsewhere::<Answer>().job_elsewhere::<Words>();
     let web = service::with_limits(web).lease_term(Duration::from_secs(3)).start().await?;
 
     let customers = (0..CUSTOMERS).map(|n| Tenant::new(format!("customer-{n:03}")));
