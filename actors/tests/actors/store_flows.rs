@@ -76,6 +76,10 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         DROP INDEX meshwork_tenant_jobs; DROP INDEX meshwork_resuming; ALTER TABLE job_states DROP postponement;
         ALTER TABLE handler_defaults DROP has_failure_handler;
         DROP TABLE meshwork_limit_pauses; DROP TABLE meshwork_tenant_weights; ALTER TABLE store DROP weights_version;
+        DROP INDEX meshwork_schedule_names; DROP INDEX meshwork_declared_schedules; DROP INDEX meshwork_due_schedules;
+        DROP INDEX meshwork_schedule_cursors; DROP INDEX meshwork_schedule_alerts;
+        ALTER TABLE schedules DROP name; ALTER TABLE schedules DROP is_declared; ALTER TABLE schedules DROP due_ms;
+        ALTER TABLE schedules DROP cursor_ms; ALTER TABLE schedules DROP alert_ms;
         ALTER TABLE job_states DROP limit_costs;
         ALTER TABLE limit_wakes DROP saved_tokens; ALTER TABLE limit_wakes DROP saved_until_ms;
         ALTER TABLE limit_wakes DROP saved_priority; ALTER TABLE limit_wakes DROP saved_due_ms; ALTER TABLE limit_wakes DROP saved_seq;
