@@ -340,8 +340,13 @@ BEGIN
             CASE WHEN t.fits THEN me.steady_ms ELSE least(t.ready_ms, me.steady_ms + {WAKE_FALLBACK_MS}) END + {WAKE_FALLBACK_MS},
             ARRAY[-t.priority::bigint, t.due_ms, t.seq]
         )::meshwork.saving FROM turns t WHERE t.nth = 1 AND t.has_rate AND (t.need > 1 OR NOT t.fits)
+        UNION ALL SELECT NULL, NULL, NULL, 0, NULL, NULL WHERE EXISTS (SELECT FROM turns t WHERE t.nth > 1 AND NOT t.fits)
     LOOP
-        IF r.area IS NULL THEN
+        IF r.area IS NULL AND r.jobs = 0 THEN
+            -- A turn has ended at a costly job. The key has to save for it next, even if no offered job has costs.
+            gating.has_costs := true;
+            CONTINUE;
+        ELSIF r.area IS NULL THEN
             gating.savings := gating.savings || r.saving;
             CONTINUE;
         ELSIF r.tenant IS NULL THEN
