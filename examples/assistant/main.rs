@@ -53,6 +53,12 @@ fn main() -> Result<ExitCode> {
 /// Runs this program as the `meshwork` binary.
 fn meshwork(folder: &Path, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(env::current_exe()?);
+    // The caller's settings are meant for other nodes.
+    for (name, _) in
+        env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESHWORK_"))
+    {
+        command.env_remove(name);
+    }
     command.env("AS_MESHWORK", "1").env("MESHWORK_STORE", "jobs.db").env("RUST_LOG", "error");
     command.current_dir(folder).args(arguments).stdout(Stdio::null());
     Ok(command)
