@@ -81,8 +81,8 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE schedules DROP name; ALTER TABLE schedules DROP is_declared; ALTER TABLE schedules DROP due_ms;
         ALTER TABLE schedules DROP cursor_ms; ALTER TABLE schedules DROP alert_ms;
         ALTER TABLE job_states DROP limit_costs;
-        ALTER TABLE limit_wakes DROP saved_tokens; ALTER TABLE limit_wakes DROP saved_until_ms;
-        ALTER TABLE limit_wakes DROP saved_priority; ALTER TABLE limit_wakes DROP saved_due_ms; ALTER TABLE limit_wakes DROP saved_seq;
+        ALTER TABLE limit_wakes DROP saved_tokens; ALTER TABLE limit_wakes DROP saved_until_ms; ALTER TABLE limit_wakes DROP is_kept;
+        ALTER TABLE limit_wakes DROP saved_priority; ALTER TABLE limit_wakes DROP saved_since_ms; ALTER TABLE limit_wakes DROP saved_seq;
         DROP INDEX meshwork_failed_keys; DROP INDEX meshwork_failed_leaders;
         CREATE INDEX meshwork_dead_leaders ON job_states (debounce_key) WHERE state = 6;
         DROP INDEX due_of; ALTER TABLE job_states DROP has_key;

@@ -40,6 +40,10 @@ impl GateRows for Unclaimed<'_> {
         self.table.bucket(gate)
     }
 
+    fn has_wakes(&self) -> Result<bool, !> {
+        Ok(false)
+    }
+
     fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
         self.table.bucket_and_savings(gate)
     }

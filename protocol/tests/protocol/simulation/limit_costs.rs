@@ -89,3 +89,27 @@ fn costly_job_starts_although_cheap_ones_keep_arriving() {
         settle(&mut world);
     });
 }
+
+#[test]
+fn costly_job_starts_although_both_of_its_keys_stay_full() {
+    for_seeds(12, |seed| {
+        let mut world = mesh(seed, PROVIDER.into(), Limit::new().rate(1_000, SECOND));
+        let customer = [Limit::new().rate(2, SECOND).burst(1), Limit::new().concurrency(1)];
+        world.set_limit("customer".into(), customer[seed as usize % 2]);
+        for tenant in ["x", "y", "z"] {
+            let other = JobPlan { tenant: tenant.parse().unwrap(), ..costly([(PROVIDER, 400)]) };
+            flood(&mut world, 25, &other);
+        }
+        let terms = Terms { limit: Some("customer".into()), ..Terms::default() };
+        let (large, cheap) =
+            (costly([("customer", 1), (PROVIDER, 900)]), JobPlan { terms, ..order(400) });
+        flood(&mut world, 2, &cheap);
+        world.run_for(ms(100));
+        world.submit(0, large.clone());
+        world.run_for(ms(100));
+        flood(&mut world, 60, &cheap);
+        world.run_for(10 * SECOND);
+        assert_eq!(begins(&world, &large).len(), 1);
+        settle(&mut world);
+    });
+}

@@ -640,10 +640,12 @@ CREATE TABLE meshwork.limit_wakes (
     wake_ms bigint,
     -- The key's concurrency limit, if it was reached.
     full_at integer,
-    -- The tokens that the key saves until a monotonic time, and the [-priority, due_ms, seq] of the job that they are for.
+    -- The tokens that the key saves until a monotonic time, and the `place` of `meshwork.saving`.
     saved_tokens bigint,
     saved_until_ms bigint,
-    saved_for bigint[]
+    saved_for bigint[],
+    -- That job's id, if it waits at another key.
+    kept_for uuid
 ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);
 -- The lanes in which a key has parked jobs.
 CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (lane + 0));

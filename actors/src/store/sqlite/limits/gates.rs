@@ -45,11 +45,11 @@ const BUCKET: &str =
     "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
 /// Returns the bucket with a null lane, and the savings.
 const BUCKET_AND_SAVINGS: &str = "
-    SELECT full_at_us, interval_us, NULL, NULL, NULL, NULL FROM limit_buckets WHERE scope = ?1 AND name = ?2
-    UNION ALL SELECT saved_priority, saved_due_ms, saved_seq, handler, saved_tokens, saved_until_ms FROM limit_wakes
+    SELECT full_at_us, interval_us, NULL, NULL, NULL, NULL, NULL FROM limit_buckets WHERE scope = ?1 AND name = ?2
+    UNION ALL SELECT saved_priority, saved_since_ms, saved_seq, handler, saved_tokens, saved_until_ms, is_kept FROM limit_wakes
     WHERE ?1 = 0 AND limit_key = ?2 AND saved_tokens IS NOT NULL";
 const SAVE: &str = "
-    UPDATE limit_wakes SET (saved_tokens, saved_until_ms, saved_priority, saved_due_ms, saved_seq) = (?3, ?4, ?5, ?6, ?7)
+    UPDATE limit_wakes SET (saved_tokens, saved_until_ms, saved_priority, saved_since_ms, saved_seq, is_kept) = (?3, ?4, ?5, ?6, ?7, ?8)
     WHERE limit_key = ?1 AND handler = ?2";
 const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
 /// Looks for a full bucket or a pause that has ended. `?1` is in microseconds.
@@ -66,6 +66,7 @@ pub(crate) const FORGET_BUCKETS: &str = "
         SELECT full_at_us FROM limit_buckets WHERE full_at_us <= ?1 ORDER BY full_at_us LIMIT 1 OFFSET ?2 - 1
     ), ?1)";
 const HAS_WAKE: &str = "SELECT 1 FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
+const HAS_WAKES: &str = "SELECT 1 FROM limit_wakes";
 const NEXT_WAKING: &str =
     "SELECT handler FROM limit_wakes WHERE handler > ?1 ORDER BY handler LIMIT 1";
 pub(crate) const WAKES: &str = "
@@ -80,6 +81,10 @@ const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1
 /// Parks a job. A job with an error is parked as failed, because the `error` of a scheduled job is
 /// read as a snooze reason.
 const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7, limit_key = ?2 WHERE seq = ?1");
+const WAITING_AT: &str = sql!("
+    SELECT priority, due_ms, seq, tenant, limit_key FROM job_states
+    WHERE seq = ?1 AND handler + 0 = ?2 AND limit_costs IS NOT NULL AND limit_key IS NOT NULL
+        AND (state = " QUEUED " OR due_by = -7 AND state IN (" SCHEDULED ", " FAILED "))");
 macro_rules! parked {
     ($rest:literal) => {
         concat!(
@@ -248,6 +253,10 @@ impl GateRows for Tx<'_> {
         self.connection.prepare_cached(BUCKET)?.query_row((*scope as u8, name), bucket).optional()
     }
 
+    fn has_wakes(&self) -> rusqlite::Result<bool> {
+        self.connection.prepare_cached(HAS_WAKES)?.exists([])
+    }
+
     fn bucket_and_savings(
         &self,
         (scope, name): &Gate,
@@ -263,6 +272,7 @@ impl GateRows for Tx<'_> {
                     job: sort_key(row)?,
                     tokens: unsigned(row, 4)?,
                     until_ms: unsigned(row, 5)?,
+                    is_kept: row.get(6)?,
                 }),
             }
         }
@@ -300,6 +310,10 @@ impl GateRows for ClaimTx<'_> {
 
     fn bucket(&self, gate: &Gate) -> rusqlite::Result<Option<Bucket>> {
         self.tx.bucket(gate)
+    }
+
+    fn has_wakes(&self) -> rusqlite::Result<bool> {
+        self.tx.has_wakes()
     }
 
     fn bucket_and_savings(&self, gate: &Gate) -> rusqlite::Result<(Option<Bucket>, Vec<Saving>)> {
@@ -453,13 +467,24 @@ impl GatedJobs for ClaimTx<'_> {
         saving: Option<&Saving>,
     ) -> rusqlite::Result<()> {
         let values = saving.map(
-            |&Saving { job: (Reverse(priority), due_ms, seq), tokens, until_ms, .. }| {
-                [number(tokens), number(until_ms), priority.into(), number(due_ms), number(seq)]
+            |&Saving { job: (Reverse(priority), since_ms, seq), tokens, until_ms, .. }| {
+                [number(tokens), number(until_ms), priority.into(), number(since_ms), number(seq)]
                     .map(Some)
             },
         );
-        let [tokens, until_ms, priority, due_ms, seq] = values.unwrap_or_default();
-        self.write(SAVE, (key, self.seq(lane)?, tokens, until_ms, priority, due_ms, seq))
+        let [tokens, until_ms, priority, since_ms, seq] = values.unwrap_or_default();
+        let is_kept = saving.map(|it| it.is_kept);
+        self.write(SAVE, (key, self.seq(lane)?, tokens, until_ms, priority, since_ms, seq, is_kept))
+    }
+
+    fn waiting_at(
+        &self,
+        lane: &HandlerQueue,
+        seq: u64,
+    ) -> rusqlite::Result<Option<(Tenant, Arc<str>)>> {
+        let mut read = self.tx.connection.prepare_cached(WAITING_AT)?;
+        read.query_row([number(seq), self.seq(lane)?], |row| Ok((parked_tenant(row), row.get(4)?)))
+            .optional()
     }
 
     fn park(&mut self, seq: u64, key: &Arc<str>) -> rusqlite::Result<()> {

@@ -582,12 +582,14 @@ CREATE TABLE limit_wakes (
     handler INTEGER NOT NULL,
     -- On the monotonic clock.
     at_ms INTEGER NOT NULL,
-    -- The tokens that the key saves until a monotonic time, and the priority, due time and seq of the job that they are for.
+    -- The tokens that the key saves until a monotonic time, the priority and seq of their job, and when the saving began.
     saved_tokens INTEGER,
     saved_until_ms INTEGER,
     saved_priority INTEGER,
-    saved_due_ms INTEGER,
+    saved_since_ms INTEGER,
     saved_seq INTEGER,
+    -- Whether that job waits at another key.
+    is_kept INTEGER,
     PRIMARY KEY (limit_key, handler)
 ) STRICT, WITHOUT ROWID;
 -- The keys that a claim must check.

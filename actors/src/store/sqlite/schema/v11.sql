@@ -64,5 +64,6 @@ ALTER TABLE job_states ADD COLUMN limit_costs TEXT;
 ALTER TABLE limit_wakes ADD COLUMN saved_tokens INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN saved_until_ms INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN saved_priority INTEGER;
-ALTER TABLE limit_wakes ADD COLUMN saved_due_ms INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN saved_since_ms INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN saved_seq INTEGER;
+ALTER TABLE limit_wakes ADD COLUMN is_kept INTEGER;

@@ -15,6 +15,7 @@
 //! second, or two busy keys would pass a whole backlog back and forth for each start.
 
 mod held_flows;
+mod saving;
 mod unparking;
 
 use std::cmp::Reverse;
@@ -87,6 +88,14 @@ pub trait GatedJobs: WaitingJobs + ResumingFlows {
         lane: &HandlerQueue,
         saving: Option<&Saving>,
     ) -> Result<(), Self::Error>;
+
+    /// Returns the tenant of a job with costs, and the key at which it was last parked, if the job is
+    /// parked or queued in `lane`.
+    fn waiting_at(
+        &self,
+        lane: &HandlerQueue,
+        seq: u64,
+    ) -> Result<Option<(Tenant, Arc<str>)>, Self::Error>;
 
     /// Parks a queued job at one of its limit keys.
     fn park(&mut self, seq: u64, key: &Arc<str>) -> Result<(), Self::Error>;
@@ -252,8 +261,10 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             for (nth, seq) in seqs.into_iter().enumerate() {
                 let Some(job) = self.store.read(seq)? else { continue };
                 let gates = self.meter.read(self.store, Names::of(&job.spec))?;
-                if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
-                    self.refuse(seq, &job.spec, &gates, gate)?;
+                let due_ms = self.now_ms.saturating_sub(micros(job.due_for) / 1_000);
+                let sort_key = (Reverse(job.spec.priority), due_ms, seq);
+                if let Some(gate) = self.refusing_gate(sort_key, &gates)? {
+                    self.refuse(sort_key, &job.spec, &gates, gate)?;
                     (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
                 } else if self.taken.len() < most {
                     let (progress, spec) = (&mut self.except.progress, &job.spec);
@@ -282,11 +293,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     fn last_closed(&self, gates: &[Charge], job: JobSortKey) -> Option<usize> {
         let closed = gates.iter().filter_map(|&Charge { gate, cost }| {
             let it = &self.meter.readings[gate];
-            let saved = it.saved_before(job);
+            let saved = it.saved_before(job, None);
             let wait = || {
-                (it.pause_end_ms, it.free_permits() == 0, it.tokens_at(saved, cost, self.now_ms))
+                let lacks_permit = it.free_permits() <= saved.permits;
+                (it.pause_end_ms, lacks_permit, it.tokens_at(saved.tokens, cost, self.now_ms))
             };
-            (!it.fits(saved, cost)).then(|| (it.gate.0, wait(), gate))
+            (!it.fits_beyond(saved, cost)).then(|| (it.gate.0, wait(), gate))
         });
         closed.max_by_key(|(scope, wait, _)| (*scope, *wait)).map(|(.., gate)| gate)
     }
@@ -295,12 +307,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     /// free permits must be left for earlier jobs of other nodes (rivals).
     fn refusing_gate(
         &mut self,
-        seq: u64,
-        job: &ClaimedJob,
+        sort_key: JobSortKey,
         gates: &[Charge],
     ) -> Result<Option<usize>, S::Error> {
-        let due_ms = self.now_ms.saturating_sub(micros(job.due_for) / 1_000);
-        let sort_key = (Reverse(job.spec.priority), due_ms, seq);
         if let Some(gate) = self.last_closed(gates, sort_key) {
             return Ok(Some(gate));
         }
@@ -320,20 +329,25 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     /// Keeps a job whose `gate` is closed out of the following selections.
     fn refuse(
         &mut self,
-        seq: u64,
+        sort_key: JobSortKey,
         job: &JobSpec,
         gates: &[Charge],
         gate: usize,
     ) -> Result<(), S::Error> {
-        for other in gates.iter().map(|it| it.gate).filter(|other| *other != gate) {
-            self.end_savings(other, |saving| saving.job.2 == seq)?;
-            let is_key = |at: usize| self.meter.readings[at].gate.0 == LimitScope::Key;
-            if is_key(gate) && is_key(other) {
-                let is_narrower = self.meter.width(gate) < self.meter.width(other);
-                (if is_narrower { &mut self.passed_over } else { &mut self.resting }).insert(other);
+        let (seq, lane) = (sort_key.2, HandlerQueue::of(job));
+        for &other in gates.iter().filter(|other| other.gate != gate) {
+            let (rules, readings) = (self.meter.rules, &self.meter.readings);
+            if let ((LimitScope::Key, key), (LimitScope::Key, next)) =
+                (&readings[other.gate].gate, readings[gate].gate.clone())
+            {
+                let is_narrower = rules.width(&next) < rules.width(key);
+                (if is_narrower { &mut self.passed_over } else { &mut self.resting })
+                    .insert(other.gate);
+                self.leave_key(other, &lane, sort_key, &next)?;
+            } else {
+                self.end_savings(other.gate, |saving| saving.job.2 == seq)?;
             }
         }
-        let lane = HandlerQueue::of(job);
         self.note_wake(lane.clone(), gate);
         let (scope, name) = &self.meter.readings[gate].gate;
         match scope {
@@ -352,7 +366,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             // The free permits are left for other nodes' jobs. Check again later, in case those
             // nodes do not take them.
             _ if self.rivals.contested.contains(&gate) => self.now_ms + micros(RIVAL_CHECK) / 1_000,
-            // The job lacks tokens. The next claim finds out whose turn it is, and saves for that job.
+            // The job lacks tokens, or the room is saved. The next claim finds out whose turn it is.
             _ => self.now_ms,
         };
         let key = match &reading.gate {
@@ -360,6 +374,11 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             _ if at_ms >= UNTIL_RESUMED => return,
             _ => "".into(),
         };
+        self.wake_by(lane, key, at_ms);
+    }
+
+    /// Makes a claim recheck `key` no later than `at_ms`.
+    fn wake_by(&mut self, lane: HandlerQueue, key: Arc<str>, at_ms: u64) {
         let known = self.wakes.entry((lane, key)).or_insert(at_ms);
         *known = at_ms.min(*known);
     }
@@ -386,7 +405,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let mut scarce = rivals.contested;
         for (at, cost) in used {
             let reading = &meter.readings[at];
-            let is_closed = !reading.fits(0, cost);
+            let is_closed = !reading.fits(cost) || reading.are_permits_saved();
             let is_awaited = match &reading.gate {
                 (LimitScope::Key, key) if reading.room() == 0 => {
                     store.move_wakes(key, opens_at(reading, 0, now_ms))?

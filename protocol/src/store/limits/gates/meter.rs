@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::bucket::{Bucket, Tokens};
 use super::matching::{Names, Rules};
 use super::order::JobSortKey;
-use super::savings::Saving;
+use super::savings::{Saved, Saving};
+use crate::job::queue::HandlerQueue;
 use crate::store::limits::bounds::WAKE_FALLBACK_MS;
 use crate::store::limits::rules::Gate;
 use crate::store::limits::rules::{Limit, LimitScope};
@@ -24,6 +25,9 @@ pub trait GateRows {
 
     /// Reads the token bucket of a gate.
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Self::Error>;
+
+    /// Returns `true` if any limit key has a wake, without which it has no saving.
+    fn has_wakes(&self) -> Result<bool, Self::Error>;
 
     /// Reads the token bucket of a gate together with its savings, even those whose time is over.
     fn bucket_and_savings(&self, gate: &Gate)
@@ -44,7 +48,7 @@ pub(super) struct GateUsage {
     pub(super) gate: Gate,
     limit: Limit,
     /// The number of claimed and running jobs.
-    held: u64,
+    pub(super) held: u64,
     /// The tokens that are reserved for claimed but unstarted jobs.
     pub(super) unstarted: u64,
     /// `None` if the limit has no rate, or the bucket has not been read yet.
@@ -52,6 +56,10 @@ pub(super) struct GateUsage {
     /// The monotonic time until which the gate is paused.
     pub(super) pause_end_ms: Option<u64>,
     pub(super) savings: Vec<Saving>,
+    /// The savings whose time is over. A claim may still renew them.
+    pub(super) expired: Vec<Saving>,
+    /// Whether the bucket and the savings have been read.
+    is_read: bool,
 }
 
 impl GateUsage {
@@ -81,9 +89,36 @@ impl GateUsage {
         self.tokens.map_or(cost, |tokens| cost.min(tokens.burst()))
     }
 
-    /// Returns the tokens that are saved for jobs that come before `job`.
-    pub(super) fn saved_before(&self, job: JobSortKey) -> u64 {
-        self.savings.iter().filter(|it| it.job < job).map(|it| it.tokens).sum()
+    /// Returns when the saving for the job `seq` began, if there is one.
+    pub(super) fn saved_since(&self, seq: u64) -> Option<u64> {
+        self.savings.iter().find(|it| it.job.2 == seq).map(|it| it.job.1)
+    }
+
+    /// Returns the saved room that `job` may not use. In a turn of the lane `turn_of`, the saving from
+    /// that lane's last turn does not count.
+    pub(super) fn saved_before(
+        &self,
+        (priority, _, seq): JobSortKey,
+        turn_of: Option<&HandlerQueue>,
+    ) -> Saved {
+        let place = (priority, self.saved_since(seq).unwrap_or(u64::MAX), seq);
+        // An update may have lowered the job's priority since its own saving began.
+        let earlier = self.savings.iter().filter(|it| it.job < place && it.job.2 != seq);
+        let earlier = earlier.filter(|it| it.is_kept || Some(&it.lane) != turn_of);
+        earlier.fold(Saved::default(), |sum, it| Saved {
+            permits: sum.permits + u64::from(it.is_kept),
+            tokens: sum.tokens + it.tokens,
+        })
+    }
+
+    /// Returns `true` if a saving is kept for a job of `lane` that waits at another key.
+    pub(super) fn keeps_saving(&self, lane: &HandlerQueue) -> bool {
+        self.savings.iter().any(|it| it.is_kept && it.lane == *lane)
+    }
+
+    /// Returns `true` if savings have all the free permits.
+    pub(super) fn are_permits_saved(&self) -> bool {
+        self.free_permits() <= self.savings.iter().filter(|it| it.is_kept).count() as u64
     }
 
     /// Returns `true` if the rate covers `cost`, after `ahead` tokens for other jobs.
@@ -99,9 +134,14 @@ impl GateUsage {
         at_ms.clamp(now_ms + 1, if others > 0 { now_ms + WAKE_FALLBACK_MS } else { u64::MAX })
     }
 
-    /// Returns `true` if a job of this cost may be claimed, after `ahead` tokens for other jobs.
-    pub(super) fn fits(&self, ahead: u64, cost: u64) -> bool {
-        self.free_permits() > 0 && self.has_tokens(ahead, cost)
+    /// Returns `true` if a job of this cost may be claimed, regardless of savings.
+    pub(super) fn fits(&self, cost: u64) -> bool {
+        self.fits_beyond(Saved::default(), cost)
+    }
+
+    /// Returns `true` if a job of this cost may be claimed without using what is `saved`.
+    pub(super) fn fits_beyond(&self, saved: Saved, cost: u64) -> bool {
+        self.free_permits() > saved.permits && self.has_tokens(saved.tokens, cost)
     }
 
     /// Counts a claimed job, for which `tokens` are reserved.
@@ -115,9 +155,10 @@ impl GateUsage {
 /// first gate is read.
 #[derive(Debug)]
 pub(super) struct Meter<'a> {
-    rules: &'a Rules,
+    pub(super) rules: &'a Rules,
     now_ms: u64,
     is_counted: bool,
+    has_wakes: Option<bool>,
     /// For each scope, maps a gate's name to its index in `readings`.
     positions: [HashMap<Arc<str>, usize>; 4],
     pub(super) readings: Vec<GateUsage>,
@@ -126,7 +167,7 @@ pub(super) struct Meter<'a> {
 impl<'a> Meter<'a> {
     pub(super) fn new(rules: &'a Rules, now_ms: u64) -> Self {
         let (positions, readings) = Default::default();
-        Self { rules, now_ms, is_counted: false, positions, readings }
+        Self { rules, now_ms, is_counted: false, has_wakes: None, positions, readings }
     }
 
     /// Reads the gates of a job. Returns its charges, in the order of their scopes.
@@ -150,21 +191,23 @@ impl<'a> Meter<'a> {
                 })?;
             }
             let at = self.position(scope, name, limit);
-            let reading = &mut self.readings[at];
-            if limit.rate.is_some() && reading.tokens.is_none() {
-                let (bucket, mut savings) = rows.bucket_and_savings(&reading.gate)?;
-                savings.retain(|it| it.until_ms > self.now_ms);
-                (reading.tokens, reading.savings) =
-                    (Tokens::new(limit, bucket, self.now_ms), savings);
+            if !std::mem::replace(&mut self.readings[at].is_read, true)
+                && (limit.rate.is_some() || scope == LimitScope::Key && self.has_wakes(rows)?)
+            {
+                let reading = &mut self.readings[at];
+                let (bucket, savings) = rows.bucket_and_savings(&reading.gate)?;
+                reading.tokens = Tokens::new(limit, bucket, self.now_ms);
+                (reading.savings, reading.expired) =
+                    savings.into_iter().partition(|it| it.until_ms > self.now_ms);
             }
             charges.push(Charge { gate: at, cost: names.cost(scope, name) });
         }
         Ok(charges)
     }
 
-    /// Returns the [width](Rules::width) of a limit key's gate.
-    pub(super) fn width(&self, gate: usize) -> Option<(u128, u32)> {
-        self.rules.width(&self.readings[gate].gate.1)
+    fn has_wakes<R: GateRows>(&mut self, rows: &R) -> Result<bool, R::Error> {
+        let has_wakes = self.has_wakes.map_or_else(|| rows.has_wakes(), Ok)?;
+        Ok(*self.has_wakes.insert(has_wakes))
     }
 
     fn position(&mut self, scope: LimitScope, name: &str, limit: Limit) -> usize {
@@ -181,6 +224,8 @@ impl<'a> Meter<'a> {
                 tokens: None,
                 pause_end_ms,
                 savings: Vec::new(),
+                expired: Vec::new(),
+                is_read: false,
             });
             at
         })
@@ -198,7 +243,7 @@ pub fn closed_gate<'a, R: GateRows>(
     let mut meter = Meter::new(rules, now_ms);
     move |names| {
         let charges = meter.read(rows, names)?;
-        let closed = charges.iter().find(|it| !meter.readings[it.gate].fits(0, it.cost));
+        let closed = charges.iter().find(|it| !meter.readings[it.gate].fits(it.cost));
         let closed = closed.map(|it| &meter.readings[it.gate]);
         Ok(closed.map(|GateUsage { gate: (scope, name), .. }| (*scope, name.to_string())))
     }

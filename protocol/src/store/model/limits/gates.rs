@@ -112,6 +112,10 @@ impl GateRows for JobTable {
         Ok(self.gates.buckets.get(gate).copied())
     }
 
+    fn has_wakes(&self) -> Result<bool, !> {
+        Ok(!self.gates.wakes.is_empty())
+    }
+
     fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
         let savings =
             if gate.0 == LimitScope::Key { self.gates.wakes.savings(&gate.1) } else { &[] };
@@ -136,6 +140,10 @@ impl GateRows for TableClaim<'_> {
 
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, !> {
         self.table.bucket(gate)
+    }
+
+    fn has_wakes(&self) -> Result<bool, !> {
+        self.table.has_wakes()
     }
 
     fn bucket_and_savings(&self, gate: &Gate) -> Result<(Option<Bucket>, Vec<Saving>), !> {
@@ -244,6 +252,12 @@ impl GatedJobs for TableClaim<'_> {
     fn save(&mut self, key: &str, lane: &HandlerQueue, saving: Option<&Saving>) -> Result<(), !> {
         self.table.gates.wakes.save(key, lane, saving);
         Ok(())
+    }
+
+    fn waiting_at(&self, lane: &HandlerQueue, seq: u64) -> Result<Option<(Tenant, Arc<str>)>, !> {
+        let row = self.table.rows.get(&seq).filter(|row| HandlerQueue::of(&row.spec) == *lane);
+        let row = row.filter(|row| row.is_parked || row.state == JobState::Queued);
+        Ok(row.and_then(|row| Some((row.spec.tenant.clone(), row.parked_at.clone()?))))
     }
 
     fn park(&mut self, seq: u64, key: &Arc<str>) -> Result<(), !> {

@@ -141,6 +141,46 @@ pub(super) async fn cheap_jobs_do_not_starve_a_costly_one(t: Subject) {
     }
 }
 
+pub(super) async fn older_backlog_in_another_lane_does_not_starve_a_costly_job(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, cost) in [(0, 1), (100, 2)] {
+        let key = format!("k/{cost}");
+        set_limit(&t, key.as_str(), tokens(6)).await;
+        store(&t, (1..=50).map(|n| with_costs(in_queue(base + n, "mail"), [(&key, cost)]))).await;
+        assert_eq!(started_after(&t, &a, 0).await.len() as u32, 6 / cost);
+        t.clock.advance(SECOND / 10);
+        store(&t, (61..=70).map(|n| with_costs(of_tenant(base + n, "z"), [(&key, 5)]))).await;
+        let started = started_within(&t, &a, 30).await;
+        let costly = started.iter().filter(|n| **n > base + 60).count();
+        assert!(costly >= 3 && started.len() - costly >= 3, "the lanes take turns: {started:?}");
+        ask(&t.store, Cancel { jobs: (base..base + 100).map(id).collect() }).await.unwrap();
+    }
+}
+
+pub(super) async fn job_with_three_keys_starts_beside_older_backlogs_in_another_lane(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let keys =
+        [("x", at_once(2)), ("y", at_once(2)), ("z", Some(Limit::new().rate(1, 3 * SECOND)))];
+    for (base, (key, limit)) in (100..).step_by(100).zip(keys) {
+        set_limit(&t, key, limit).await;
+        let job =
+            |n| JobSpec { tenant: key.parse().unwrap(), ..with_key(in_queue(n, "mail"), key) };
+        store(&t, (base..base + 99).map(job)).await;
+    }
+    let mut running = drain(&t, &a).await;
+    t.clock.advance(SECOND / 10);
+    store(&t, [with_costs(spec(1), [("x", 1), ("y", 1), ("z", 1)])]).await;
+    // The keys' jobs finish at different times, so the keys never have room at once by chance.
+    for second in 0..90 {
+        let key = ["x", "y", "z"][second % 3];
+        let is_done = |job: &mut ClaimedJob| job.spec.terms.limit.as_deref() == Some(key);
+        complete(&t, &Vec::from_iter(running.extract_if(.., is_done).take(1))).await;
+        t.clock.advance(SECOND);
+        running.extend(drain(&t, &a).await);
+    }
+    assert!(numbers(&running).contains(&1));
+}
+
 pub(super) async fn tokens_saved_for_a_cancelled_job_go_to_the_next_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", tokens(6)).await;
@@ -210,6 +250,103 @@ pub(super) async fn customer_at_its_own_limit_does_not_hold_up_a_shared_key(t: S
     assert_eq!(started_after(&t, &a, 3).await, [2]);
     assert_eq!(started_after(&t, &a, 3).await, [10]);
     assert_eq!(waits(&t, 9).await, waits_for("customer/a"));
+}
+
+/// Other tenants keep a provider's key full, and the costly job's own tenant keeps its customer's key full.
+pub(super) async fn job_starts_although_other_jobs_keep_both_of_its_keys_full(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let slow = Some(Limit::new().rate(1, 2 * SECOND).burst(1));
+    // The rule of the customer's key, and the queue of the jobs that keep it full.
+    let cases = [(slow, "mail"), (slow, "video"), (at_once(1), "mail"), (at_once(2), "video")];
+    for (base, (limit, queue)) in (0..).step_by(1_000).zip(cases) {
+        let (own, shared) = (format!("customer/{base}"), format!("provider/{base}"));
+        set_limit(&t, own.as_str(), limit).await;
+        set_limit(&t, shared.as_str(), tokens(5)).await;
+        let of =
+            |n, tenant: &str| JobSpec { tenant: tenant.parse().unwrap(), ..in_queue(n, "mail") };
+        let other = |n| with_costs(of(n, &format!("t{}", n % 3)), [(&shared, 2)]);
+        let cheap = |n| with_key(in_queue(n, queue), &own);
+        store(&t, (base + 100..base + 200).map(other).chain([cheap(base), cheap(base + 1)])).await;
+        let mut running = drain(&t, &a).await;
+        store(&t, [with_costs(in_queue(base + 2, "mail"), [(&own, 1), (&shared, 5)])]).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{own}");
+        store(&t, (base + 3..base + 99).map(cheap)).await;
+
+        let mut started = Vec::new();
+        // Jobs take 13 s, so the provider's key rarely has a turn just when a permit is freed.
+        for second in 1..=52 {
+            if second % 13 == 0 {
+                complete(&t, &std::mem::take(&mut running)).await;
+            }
+            t.clock.advance(SECOND);
+            let jobs = drain(&t, &a).await;
+            started.extend(numbers(&jobs));
+            running.extend(jobs);
+        }
+        let nth = started.iter().position(|n| *n == base + 2).expect("the costly job starts");
+        assert!(started[nth..].iter().any(|n| (base + 3..base + 99).contains(n)), "{started:?}");
+        complete(&t, &running).await;
+        ask(&t.store, Cancel { jobs: (base..base + 200).map(id).collect() }).await.unwrap();
+    }
+}
+
+pub(super) async fn key_keeps_one_permit_for_a_job_at_a_wider_key_while_that_job_can_start(
+    t: Subject,
+) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (base, end) in [(0, "cancel"), (20, "key"), (40, "tenant"), (60, "queue"), (80, "move")] {
+        let (own, shared) = (format!("{end}/own"), format!("{end}/shared"));
+        set_limit(&t, own.as_str(), at_once(2)).await;
+        set_limit(&t, shared.as_str(), at_once(3)).await;
+        let cheap = |n| with_key(in_queue(base + n, "mail"), &own);
+        store(&t, [1, 2].map(cheap)).await;
+        let first = drain(&t, &a).await;
+        // The job of the last case moves to the queue that the case before has paused.
+        let queue = if end == "move" { "audio" } else { "video" };
+        let job = JobSpec { tenant: end.parse().unwrap(), ..in_queue(base + 3, queue) };
+        store(&t, [with_costs(job, [(&own, 1), (&shared, 1)])]).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{end}");
+        // Another tenant waits at both keys, so their widths decide.
+        store(&t, [4, 5, 6, 11].map(|n| with_key(spec(base + n), &shared))).await;
+        assert_eq!(started_after(&t, &a, 0).await.len(), 3, "{end}");
+        complete(&t, &first).await;
+        assert_eq!(started_after(&t, &a, 0).await, NONE, "{end}");
+
+        store(&t, (7..=10).map(cheap)).await;
+        let second = drain(&t, &a).await;
+        assert_eq!(numbers(&second), [base + 7], "{end}");
+        assert_eq!(started_within(&t, &a, 5).await, NONE, "{end}");
+        complete(&t, &second).await;
+        assert_eq!(started_after(&t, &a, 0).await, [base + 8], "{end}: the other permit is in use");
+        let until_resumed = PauseChange::UntilResumed;
+        match end {
+            "cancel" => _ = cancel(&t, [base + 3]).await,
+            "key" => _ = pause(&t, LimitScope::Key, &shared, until_resumed).await,
+            "tenant" => _ = pause(&t, LimitScope::Tenant, end, until_resumed).await,
+            "queue" => _ = set_paused(&t, "video", true).await,
+            _ => {
+                let update = JobUpdate::new().queue("video".parse().unwrap());
+                ask(&t.store, UpdateJobs { jobs: vec![id(base + 3)], update }).await.unwrap();
+            }
+        }
+        assert_eq!(started_within(&t, &a, 3).await, [base + 9], "{end}");
+    }
+}
+
+pub(super) async fn turn_of_a_tenant_with_an_older_backlog_leaves_no_permit_idle(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "k", at_once(1)).await;
+    store(&t, [with_key(spec(0), "k")]).await;
+    let mut running = drain(&t, &a).await;
+    store(&t, (100..300).map(|n| of_tenant(n, "a"))).await;
+    store(&t, (1..=20).map(|n| with_key(of_tenant(n, if n <= 10 { "a" } else { "b" }), "k"))).await;
+    let mut keyed = Vec::new();
+    for _ in 0..20 {
+        complete(&t, &running).await;
+        running = run(&t, &a, 2).await;
+        keyed.extend(numbers(&running).into_iter().filter(|n| *n < 100));
+    }
+    assert!(keyed.len() >= 9, "{keyed:?}");
 }
 
 /// Returns the number of jobs that are parked at `key`.

@@ -6,7 +6,8 @@ ALTER TABLE meshwork.nodes DROP COLUMN generation_of_4;
 
 ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_by uuid, ADD COLUMN named_run integer,
     ADD COLUMN postponement smallint, ADD COLUMN limit_costs jsonb;
-ALTER TABLE meshwork.limit_wakes ADD COLUMN saved_tokens bigint, ADD COLUMN saved_until_ms bigint, ADD COLUMN saved_for bigint[];
+ALTER TABLE meshwork.limit_wakes ADD COLUMN saved_tokens bigint, ADD COLUMN saved_until_ms bigint, ADD COLUMN saved_for bigint[],
+    ADD COLUMN kept_for uuid;
 ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
 ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 

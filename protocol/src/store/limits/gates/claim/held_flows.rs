@@ -98,7 +98,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     fn take_if_held(&mut self, flow: &ResumingFlow) -> Result<(), S::Error> {
         let (seq, gates) = (flow.job.seq, self.meter.read(self.store, flow.names())?);
         if gates.iter().all(|it| self.meter.readings[it.gate].free_permits() > 0)
-            && gates.iter().any(|it| !self.meter.readings[it.gate].fits(0, it.cost))
+            && gates.iter().any(|it| !self.meter.readings[it.gate].fits(it.cost))
             && let Some(job) = self.store.read(seq)?
         {
             self.take(TakenJob { seq, job, gates, needs_token: false })?;

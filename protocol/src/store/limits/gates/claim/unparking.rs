@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::{GatedClaim, GatedJobs, Wake, opens_at};
+use super::{GatedClaim, GatedJobs, ON_PERMIT, Wake, opens_at};
+use crate::job::queue::HandlerQueue;
 use crate::store::bounds::LOWER_EVERY;
 use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::gates::matching::Names;
@@ -36,6 +37,8 @@ struct Turn {
     has_more: bool,
     /// When to recheck the key, if the first job of the turn lacks tokens.
     ready_ms: Option<u64>,
+    /// Whether all free permits are saved for jobs before the first job of the turn.
+    lacks_permit: bool,
 }
 
 impl<S: GatedJobs> GatedClaim<'_, S> {
@@ -48,6 +51,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 key => self.meter.read(self.store, Names::only(LimitScope::Key, key))?.pop(),
             };
             let gate = gate.map(|charge| charge.gate);
+            if let Some(gate) = gate {
+                self.renew_kept(&wake, gate)?;
+            }
             let room = gate.map_or(u64::MAX, |at| self.meter.readings[at].room());
             let mut turn = Turn::default();
             if room > 0 {
@@ -55,7 +61,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 turn = self.unpark_turn(&wake, gate, max)?;
                 budget -= turn.unparked;
                 if !turn.has_more {
-                    self.store.remove_wake(&wake)?;
+                    self.end_backlog(wake, gate)?;
                     continue;
                 }
                 let unparked = turn.unparked;
@@ -66,6 +72,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                 Some(reading) if room == turn.unparked as u64 => {
                     opens_at(reading, turn.tokens, self.now_ms)
                 }
+                Some(reading) if turn.lacks_permit && reading.held > 0 => {
+                    // A saving can also end before a running job frees a permit.
+                    self.wake_by(wake.lane.clone(), "".into(), self.now_ms + WAKE_FALLBACK_MS);
+                    ON_PERMIT
+                }
+                _ if turn.lacks_permit => self.now_ms + WAKE_FALLBACK_MS,
                 _ => turn.ready_ms.unwrap_or(self.now_ms),
             };
             if at_ms != wake.at_ms {
@@ -73,6 +85,15 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             }
         }
         Ok(backlogs)
+    }
+
+    /// Removes a wake that has no parked job left, unless it has to renew a kept saving.
+    fn end_backlog(&mut self, wake: Wake, gate: Option<usize>) -> Result<(), S::Error> {
+        if gate.is_some_and(|at| self.meter.readings[at].keeps_saving(&wake.lane)) {
+            self.store.set_wake(&Wake { at_ms: self.now_ms + WAKE_FALLBACK_MS, ..wake })
+        } else {
+            self.store.remove_wake(&wake)
+        }
     }
 
     /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
@@ -93,14 +114,19 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             let is_unused = has_room
                 && !self.rivals.contested.contains(&gate)
                 && !self.closed.contains(&wake.lane);
+            if is_unused && self.taken.len() == self.max {
+                // The unparked jobs may be behind an older backlog of their tenant.
+                self.wake_by(wake.lane, wake.key, self.now_ms);
+                continue;
+            }
             let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);
-            if !(has_skipped_tenants && is_unused) || self.taken.len() == self.max || max == 0 {
+            if !(has_skipped_tenants && is_unused) || max == 0 {
                 continue;
             }
             let Turn { unparked: more, has_more, .. } = self.unpark_turn(&wake, Some(gate), max)?;
             (budget, has_unparked) = (budget - more, true);
             if !has_more {
-                self.store.remove_wake(&wake)?;
+                self.end_backlog(wake, Some(gate))?;
             } else if more > 0 {
                 backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + more });
             }
@@ -118,16 +144,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         max: usize,
     ) -> Result<Turn, S::Error> {
         let Wake { lane, key, .. } = wake;
-        let gate = gate.filter(|at| self.meter.readings[*at].tokens.is_some());
         let tokens = gate.map_or(u64::MAX, |at| self.meter.readings[at].free_tokens());
         let firsts = self.store.parked(lane, key, None, max + 1, tokens)?;
         let Some((Reverse(priority), ..)) = firsts.first().map(|it| it.job).filter(|_| max > 0)
         else {
             return Ok(Turn { has_more: !firsts.is_empty(), ..Turn::default() });
         };
-        if let Some(at) = gate {
-            self.end_savings(at, |it| it.lane == *lane)?;
-        }
         let before = self.store.replace_round(wake, priority, None);
         let listed = firsts.len();
         let is_cut_short = firsts[..listed - 1].iter().map(|it| it.cost).sum::<u64>() > tokens;
@@ -141,19 +163,25 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             // Otherwise the same tenant might lose its turn in every round.
             after.clone_from(&before);
         }
-        let mut turn = self.fitting(gate, &jobs);
+        let mut turn = self.fitting(gate, lane, &jobs);
         turn.has_more = is_cut_short || listed > turn.unparked;
         let (round, lower) =
             if turn.unparked > 0 { (after, lower_after) } else { (before, lower_before) };
         self.store.replace_round(wake, priority, round);
         self.store.replace_lower(wake, lower);
         if let (Some(at), Some(first)) = (gate, jobs.first()) {
-            let tokens = self.meter.readings[at].need(first.cost);
-            if tokens > 1 || turn.unparked == 0 {
+            let reading = &self.meter.readings[at];
+            let ((priority, _, seq), tokens) = (first.job, reading.need(first.cost));
+            // An unparked job needs its saving until the claim admits it.
+            let since_ms = reading.saved_since(seq);
+            let is_needed =
+                reading.tokens.is_some() && (tokens > 1 || since_ms.is_some()) && turn.unparked > 0;
+            if (is_needed || turn.ready_ms.is_some()) && !reading.keeps_saving(lane) {
                 let until_ms = turn.ready_ms.unwrap_or(self.now_ms) + WAKE_FALLBACK_MS;
-                let saving = Saving { lane: lane.clone(), job: first.job, tokens, until_ms };
-                self.store.save(key, lane, Some(&saving))?;
-                self.meter.readings[at].savings.push(saving);
+                let (lane, job) = (lane.clone(), (priority, since_ms.unwrap_or(self.now_ms), seq));
+                self.set_saving(at, Saving { lane, job, tokens, until_ms, is_kept: false })?;
+            } else {
+                self.end_savings(at, |it| it.lane == *lane && !it.is_kept)?;
             }
         }
         for ParkedJob { job: (.., seq), .. } in &jobs[..turn.unparked] {
@@ -226,14 +254,15 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok((Some(job), Some(LowerTurns { waited: 0, last })))
     }
 
-    /// Counts how many of the first `jobs` the rate of `gate` has tokens for.
-    fn fitting(&self, gate: Option<usize>, jobs: &[ParkedJob]) -> Turn {
+    /// Counts how many of the first `jobs` have room at `gate` that is not saved for an earlier job.
+    fn fitting(&self, gate: Option<usize>, lane: &HandlerQueue, jobs: &[ParkedJob]) -> Turn {
         let Some(reading) = gate.map(|at| &self.meter.readings[at]) else {
             return Turn { unparked: jobs.len(), tokens: jobs.len() as u64, ..Turn::default() };
         };
         let mut turn = Turn::default();
         for ParkedJob { job, cost, .. } in jobs {
-            let ahead = turn.tokens + reading.saved_before(*job);
+            let saved = reading.saved_before(*job, Some(lane));
+            let ahead = turn.tokens + saved.tokens;
             if !reading.has_tokens(ahead, *cost) {
                 // The job may be cancelled or overtaken long before its tokens are there.
                 let ready_ms = reading.tokens_at(ahead, *cost, self.now_ms);
@@ -241,21 +270,12 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                     (turn.unparked == 0).then_some(ready_ms.min(self.now_ms + WAKE_FALLBACK_MS));
                 break;
             }
+            if saved.permits > 0 && reading.free_permits() <= saved.permits + turn.unparked as u64 {
+                turn.lacks_permit = turn.unparked == 0;
+                break;
+            }
             (turn.unparked, turn.tokens) = (turn.unparked + 1, turn.tokens + cost);
         }
         turn
-    }
-
-    /// Ends those savings of a gate for which `is_over` returns `true`.
-    pub(super) fn end_savings(
-        &mut self,
-        gate: usize,
-        is_over: impl Fn(&Saving) -> bool,
-    ) -> Result<(), S::Error> {
-        let reading = &mut self.meter.readings[gate];
-        for Saving { lane, .. } in reading.savings.extract_if(.., |it| is_over(it)) {
-            self.store.save(&reading.gate.1, &lane, None)?;
-        }
-        Ok(())
     }
 }

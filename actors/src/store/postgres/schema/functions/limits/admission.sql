@@ -76,11 +76,14 @@ BEGIN
     ) r WHERE r.nth <= most;
 END $$;
 
--- Returns the labels of the locked gates that have no room left. A key also needs jobs that wait for it.
+-- Returns the labels of the locked gates that have no room left, or only saved room. A key also needs jobs that wait for it.
 CREATE OR REPLACE FUNCTION meshwork.scarce_gates(gating meshwork.gating) RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT r.key FROM jsonb_each(gating.rooms) r WHERE CASE WHEN r.value = '0' AND gating.locked ? r.key THEN
+        SELECT r.key FROM jsonb_each(gating.rooms) r WHERE CASE WHEN gating.locked ? r.key AND (
+            r.value = '0' OR gating.savings <> '{}' AND r.key LIKE '0 %'
+                AND r.value::bigint <= (SELECT v.permits FROM meshwork.saved_before(gating.savings, substr(r.key, 3), NULL, NULL, NULL) v)
+        ) THEN
             r.key NOT LIKE '0 %' OR r.key = ANY (gating.contested) OR EXISTS (
                 SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = substr(r.key, 3) AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
@@ -109,19 +112,20 @@ CREATE TYPE meshwork.admission AS (
 );
 
 -- Returns the position of the limit key at which a job has to wait, or null. Of several, it is the one that is likely to open
--- last. `nths` are the positions of the job's gates, and `needs` the tokens that it needs at each.
-CREATE OR REPLACE FUNCTION meshwork.refusing_key(gates meshwork.gate[], rooms integer[], tokens bigint[], nths integer[], needs bigint[])
-RETURNS integer LANGUAGE sql IMMUTABLE AS $$
-    SELECT n.nth FROM unnest(nths, needs) n(nth, need)
-    WHERE (gates[n.nth]).scope = 0 AND (rooms[n.nth] = 0 OR tokens[n.nth] < n.need)
-    ORDER BY ((gates[n.nth]).concurrency = 0) IS TRUE DESC, rooms[n.nth] = 0 AND (tokens[n.nth] = 0) IS NOT TRUE DESC,
+-- last. `nths` are the positions of the job's gates, `needs` the tokens that it needs at each, and `saved` the permits that it cannot use.
+CREATE OR REPLACE FUNCTION meshwork.refusing_key(
+    gates meshwork.gate[], rooms integer[], tokens bigint[], nths integer[], needs bigint[], saved integer[]
+) RETURNS integer LANGUAGE sql IMMUTABLE AS $$
+    SELECT n.nth FROM unnest(nths, needs, saved) n(nth, need, permits)
+    WHERE (gates[n.nth]).scope = 0 AND (rooms[n.nth] <= n.permits OR tokens[n.nth] < n.need)
+    ORDER BY ((gates[n.nth]).concurrency = 0) IS TRUE DESC, rooms[n.nth] <= n.permits AND (tokens[n.nth] = rooms[n.nth]) IS NOT TRUE DESC,
         (n.need - tokens[n.nth]) * (gates[n.nth]).interval_us DESC
     LIMIT 1
 $$;
 
 -- Goes through the jobs `chosen`, and keeps each whose gates all have room that no earlier rival or saving needs.
 CREATE OR REPLACE FUNCTION meshwork.admit_in_order(
-    scopes integer, chosen meshwork.candidate[], gates meshwork.gate[], labels text[], rooms integer[], tokens bigint[],
+    me meshwork.caller, chosen meshwork.candidate[], gates meshwork.gate[], labels text[], rooms integer[], tokens bigint[],
     savings meshwork.saving[], rivals meshwork.rival[], OUT result meshwork.admission
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -130,16 +134,18 @@ DECLARE
     is_admitted boolean;
     earlier text[];
     needs bigint[];
+    saved integer[];
+    earlier_savings record;
     waits_at text;
     rejected text[];
 BEGIN
     result.kept := '{}';
     FOR job IN
-        SELECT c.ordinality::integer AS nth, s.id, s.limit_key, s.limit_costs IS NOT NULL AS has_costs, s.handler,
+        SELECT c.ordinality::integer AS nth, s.id, s.limit_key, s.limit_costs IS NOT NULL AS has_costs, s.handler, s.tenant, s.priority,
             s.due_by = {PARKED} AS is_offered, ARRAY[-s.priority::bigint, s.due_ms, s.seq] AS place, g.*
         FROM unnest(chosen) WITH ORDINALITY c JOIN ONLY meshwork.job_states s ON s.ctid = c.place CROSS JOIN LATERAL (
             SELECT coalesce(array_agg(n.nth), '{}') AS gates, array_agg(v.cost) AS costs, min(n.nth) FILTER (WHERE v.scope = 0) AS key_gate
-            FROM meshwork.names_of(scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
+            FROM meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
                 LATERAL (SELECT array_position(labels, v.scope || ' ' || v.name COLLATE "default") AS nth) n
             WHERE n.nth IS NOT NULL
         ) g ORDER BY c.ordinality
@@ -148,10 +154,13 @@ BEGIN
         FOR i IN 1..cardinality(job.gates) LOOP
             nth := job.gates[i];
             needs[i] := least(job.costs[i], (gates[nth]).burst);
-            IF savings <> '{}' AND tokens[nth] IS NOT NULL THEN
-                needs[i] := needs[i] + meshwork.saved_before(savings, (gates[nth]).name, job.place);
+            saved[i] := 0;
+            IF savings <> '{}' AND (gates[nth]).scope = 0 THEN
+                SELECT * INTO earlier_savings FROM meshwork.saved_before(savings, (gates[nth]).name, job.priority, job.place[3], NULL);
+                needs[i] := needs[i] + earlier_savings.tokens;
+                saved[i] := earlier_savings.permits;
             END IF;
-            is_admitted := is_admitted AND rooms[nth] > 0 AND (tokens[nth] < needs[i]) IS NOT TRUE;
+            is_admitted := is_admitted AND rooms[nth] > saved[i] AND (tokens[nth] < needs[i]) IS NOT TRUE;
         END LOOP;
         FOREACH nth IN ARRAY job.gates LOOP
             EXIT WHEN NOT is_admitted OR rivals = '{}';
@@ -171,7 +180,7 @@ BEGIN
                 rooms[nth] := least(rooms[nth] - 1, tokens[nth]);
             END LOOP;
         ELSIF job.has_costs OR savings <> '{}' THEN
-            waits_at := (gates[meshwork.refusing_key(gates, rooms, tokens, job.gates, needs)]).name;
+            waits_at := (gates[meshwork.refusing_key(gates, rooms, tokens, job.gates, needs, saved)]).name;
         ELSIF rooms[job.key_gate] = 0 THEN
             waits_at := job.limit_key;
         END IF;
@@ -188,7 +197,13 @@ BEGIN
             END IF;
         END IF;
         IF savings <> '{}' THEN
-            savings := ARRAY(SELECT v FROM unnest(savings) v WHERE v.place[3] <> job.place[3] OR v.key = waits_at);
+            savings := ARRAY(SELECT v FROM unnest(savings) v WHERE CASE
+                WHEN v.kept_for = job.id THEN meshwork.may_keep(me, v.key, waits_at, job.tenant)
+                ELSE v.place[3] <> job.place[3] OR v.key = waits_at
+            END);
+        END IF;
+        IF job.is_offered AND waits_at <> job.limit_key THEN
+            savings := meshwork.leave_key(me, savings, job.id, waits_at);
         END IF;
     END LOOP;
     result.rejected := jsonb_object(rejected);
@@ -247,7 +262,7 @@ BEGIN
     SELECT array_agg(u.room - u.demand), array_agg(u.free - u.demand) INTO admission.rooms, admission.tokens
     FROM unnest(rooms, tokens, demands) u(room, free, demand);
     IF 0 >= ANY (admission.rooms) OR has_offered OR has_costs OR rivals <> '{}' THEN
-        admission := meshwork.admit_in_order(me.limit_scopes, chosen, gates, labels, rooms, tokens, gating.savings, rivals);
+        admission := meshwork.admit_in_order(me, chosen, gates, labels, rooms, tokens, gating.savings, rivals);
     END IF;
     SELECT gating.rooms || jsonb_object_agg(u.label, u.room), gating.tokens || jsonb_strip_nulls(jsonb_object_agg(u.label, u.free))
     INTO gating.rooms, gating.tokens FROM unnest(labels, admission.rooms, admission.tokens) u(label, room, free);
@@ -294,7 +309,7 @@ BEGIN
     END IF;
     IF gating.locked <> '{}' OR gating.resumed <> '{}' THEN
         gates := ARRAY(SELECT jsonb_object_keys(gating.locked) UNION SELECT unnest(gating.resumed));
-        scarce := CASE WHEN gating.rooms @? '$.* ? (@ == 0)' THEN meshwork.scarce_gates(gating) END;
+        scarce := CASE WHEN gating.rooms @? '$.* ? (@ == 0)' OR gating.savings <> '{}' THEN meshwork.scarce_gates(gating) END;
     END IF;
     IF gating.wakes <> '{}' THEN
         SELECT least(gating.retry_ms, min(w.value::bigint) FILTER (WHERE gating.rooms -> w.key = '0')),

@@ -109,14 +109,24 @@ END $$;
 -- The parked jobs of one limit key in one lane.
 CREATE TYPE meshwork.backlog AS (key text COLLATE "C", lane integer);
 
--- The tokens that a limit key keeps for the next job of a lane, whose `place` is [-priority, due_ms, seq]. Later jobs
--- cannot use them. `gates::savings` in `meshwork-protocol` is the specification.
-CREATE TYPE meshwork.saving AS (key text COLLATE "C", lane integer, tokens bigint, until_ms bigint, place bigint[]);
+-- The tokens that a limit key saves for a job. `place` is [-priority, the time at which the saving began, seq]. If the job
+-- waits at another key, `kept_for` is its id, and the saving includes a permit. `gates::savings` in `meshwork-protocol` is the specification.
+CREATE TYPE meshwork.saving AS (key text COLLATE "C", lane integer, tokens bigint, until_ms bigint, place bigint[], kept_for uuid);
 
--- Adds up the tokens that a key saves for jobs before `place`.
-CREATE OR REPLACE FUNCTION meshwork.saved_before(savings meshwork.saving[], key text, place bigint[])
-RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-    SELECT coalesce(sum(v.tokens), 0) FROM unnest(savings) v WHERE v.key = $2 AND v.place < $3
+-- Returns when a key's saving for the job `seq` began, if there is one.
+CREATE OR REPLACE FUNCTION meshwork.saved_since(savings meshwork.saving[], key text, seq bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT min(v.place[2]) FROM unnest(savings) v WHERE v.key = $2 AND v.place[3] = $3
+$$;
+
+-- Adds up the saved room of a key that the job `seq` may not use, or all of it if `seq` is null. In a turn of the lane `turn_of`, the
+-- saving from that lane's last turn does not count. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.saved_before(savings meshwork.saving[], key text, priority smallint, seq bigint, turn_of integer)
+RETURNS TABLE (permits integer, tokens bigint) LANGUAGE sql IMMUTABLE AS $$
+    SELECT count(v.kept_for)::integer, coalesce(sum(v.tokens), 0)::bigint FROM unnest(savings) v
+    WHERE savings <> '{}' AND v.key = $2 AND (v.lane = $5 AND v.kept_for IS NULL) IS NOT TRUE AND (
+        -- In an array, null is greater than any number.
+        $4 IS NULL OR v.place[3] <> $4 AND v.place < ARRAY[-$3::bigint, meshwork.saved_since(savings, $2, $4), $4]
+    )
 $$;
 
 -- What a claim knows about gates.
@@ -162,9 +172,9 @@ CREATE TYPE meshwork.gating AS (
     -- Maps the labels of locked keys with a rate to the `tokens` that are left, and to the `empty_us` of `measure`.
     tokens jsonb,
     empty_us jsonb,
-    -- The savings of those keys.
+    -- The savings of the locked keys, and those that the claim has renewed.
     savings meshwork.saving[],
-    -- Whether the claim has taken or parked a job for which costs or savings mattered.
+    -- Whether the claim has found a kept saving, or has taken or parked a job for which costs or savings mattered.
     has_costs boolean,
     -- The backlogs whose offered jobs have moved to a key that is not narrower.
     resting meshwork.backlog[]
@@ -226,10 +236,10 @@ BEGIN
         gating.tokens || coalesce(jsonb_object_agg(g.label, m.tokens) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
         gating.empty_us || coalesce(jsonb_object_agg(g.label, m.empty_us) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
         gating.savings || ARRAY(
-            SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for)::meshwork.saving
+            SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for, w.kept_for)::meshwork.saving
             FROM unnest(gates) k CROSS JOIN LATERAL (
                 SELECT * FROM meshwork.limit_wakes w WHERE w.key = k.name AND w.saved_until_ms > now_ms OFFSET 0
-            ) w WHERE k.scope = 0 AND k.interval_us IS NOT NULL ORDER BY w.key, w.lane, w.seq DESC
+            ) w WHERE k.scope = 0 AND (SELECT meshwork.has_wakes()) ORDER BY w.key, w.lane, w.seq DESC
         )
     INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms, gating.tokens, gating.empty_us, gating.savings
     FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, now_ms) m;

@@ -147,17 +147,18 @@ BEGIN
     IF NOT meshwork.has_wakes() THEN
         RETURN;
     END IF;
-    SELECT coalesce(array_agg(DISTINCT ROW(w.key, w.lane)::meshwork.backlog), '{}'), coalesce(max(w.nth) = budget, false)
-    INTO gating.served, gating.is_crowded
+    SELECT coalesce(array_agg(DISTINCT ROW(w.key, w.lane)::meshwork.backlog), '{}'), coalesce(max(w.nth) = budget, false),
+        count(w.kept_for) > 0
+    INTO gating.served, gating.is_crowded, gating.has_costs
     FROM unnest(lanes) l(lane) CROSS JOIN LATERAL (
         SELECT *, row_number() OVER () AS nth FROM (
-            SELECT w.key, w.lane FROM meshwork.limit_wakes w
+            SELECT w.key, w.lane, w.kept_for FROM meshwork.limit_wakes w
             WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
                 AND (w.full_at IS NULL OR NOT ({IS_STILL_FULL}))
             ORDER BY w.check_ms LIMIT budget
         ) due
         UNION ALL SELECT *, row_number() OVER () FROM (
-            SELECT w.key, w.lane FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version
+            SELECT w.key, w.lane, w.kept_for FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version
             ORDER BY w.rules, w.check_ms LIMIT budget
         ) unchecked
     ) w;
@@ -240,14 +241,17 @@ $$;
 -- another reason. Jobs whose tenant or queue has no room are offered last, so that they can be claimed as soon as it has.
 -- Those of a paused tenant leave the backlog, or they could fill its first 256 places until the pause ends.
 --
--- A turn ends at the first job that lacks tokens, and a tenant that gets no job keeps its turn. If the first job of a turn
--- lacks tokens or costs several, the key saves them for it.
+-- A turn ends at the first job that lacks tokens or a permit, and a tenant that gets no job keeps its turn. If the first job of a
+-- turn lacks tokens or costs several, the key saves them for it, unless it keeps a saving for a job that waits at another key.
 CREATE OR REPLACE FUNCTION meshwork.unpark(
     me meshwork.caller, INOUT gating meshwork.gating, request jsonb, INOUT search meshwork.search
 ) LANGUAGE plpgsql AS $$
 DECLARE
     share CONSTANT integer := {UNPARK_MAX} / cardinality(gating.served) + 1;
     skipped jsonb := coalesce(request -> 'skipped', '[]');
+    kept meshwork.saving[];
+    -- The savings before this claim's turns, which replace those of their backlogs.
+    earlier meshwork.saving[] := '{}';
     r record;
 BEGIN
     -- Without the lock, two nodes that each finish a job would both offer the same next job.
@@ -256,10 +260,14 @@ BEGIN
             meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
         WHERE m.room > 0
     ));
-    IF gating.savings <> '{}' THEN
+    IF gating.has_costs OR gating.savings <> '{}' THEN
+        kept := meshwork.renew_kept(me, gating.served);
+        earlier := kept || ARRAY(
+            SELECT v FROM unnest(gating.savings) v WHERE v.kept_for IS NULL OR ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served)
+        );
         gating.savings := ARRAY(
-            SELECT v FROM unnest(gating.savings) v
-            WHERE ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served) OR gating.rooms -> ('0 ' || v.key) = '0'
+            SELECT v FROM unnest(earlier) v
+            WHERE v.kept_for IS NOT NULL OR ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served) OR gating.rooms -> ('0 ' || v.key) = '0'
         );
     END IF;
     -- A key without room may gain some later in this claim. Its backlogs have no offered job then, and must not rest.
@@ -277,7 +285,7 @@ BEGIN
     FOR r IN
         WITH b AS MATERIALIZED (
             SELECT b.*, g.label IS NOT NULL AS is_gated, search.handlers[array_position(search.lanes, b.lane)] AS handler, n.jobs, t.*,
-                g.burst, g.interval_us, (gating.tokens ->> g.label)::bigint AS tokens, (gating.empty_us ->> g.label)::bigint AS empty_us
+                (gating.rooms ->> g.label)::bigint AS room, g.burst, g.interval_us, (gating.tokens ->> g.label)::bigint AS tokens, (gating.empty_us ->> g.label)::bigint AS empty_us
             FROM unnest(gating.served) b LEFT JOIN LATERAL meshwork.gate_of(0, b.key) g ON true
             CROSS JOIN LATERAL (
                 SELECT CASE WHEN g.label IS NULL THEN share
@@ -287,8 +295,9 @@ BEGIN
             CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds) t WHERE n.jobs > 0
         ),
         turns AS MATERIALIZED (
-            SELECT s.*, b.key, b.is_gated AND NOT s.is_paused AS is_gated, s.is_paused OR (s.total > b.tokens) IS NOT TRUE AS fits,
-                greatest((b.empty_us + s.total * b.interval_us + 999) / 1000, me.steady_ms + 1) AS ready_ms, b.tokens IS NOT NULL AS has_rate
+            SELECT s.*, b.key, b.is_gated AND NOT s.is_paused AS is_gated, b.tokens IS NOT NULL AS has_rate, (s.total > b.tokens) IS TRUE AS lacks_tokens,
+                s.is_paused OR (s.total > b.tokens OR s.nth + nullif(s.saved_permits, 0) > b.room) IS NOT TRUE AS fits,
+                CASE WHEN s.total > b.tokens THEN greatest((b.empty_us + s.total * b.interval_us + 999) / 1000, me.steady_ms + 1) END AS ready_ms
             FROM b CROSS JOIN LATERAL (
                 WITH ahead AS MATERIALIZED (
                     SELECT *, b.is_gated AND (
@@ -306,12 +315,12 @@ BEGIN
                 )
                 -- `total` is the number of tokens that the key needs for this job and those before it.
                 SELECT s.*, least(s.cost, b.burst) AS need, row_number() OVER so_far AS nth,
-                    sum(s.cost) OVER so_far - s.cost + least(s.cost, b.burst) + max(CASE WHEN gating.savings = '{}' THEN 0
-                        ELSE meshwork.saved_before(gating.savings, b.key, ARRAY[-s.priority::bigint, s.due_ms, s.seq]) END) OVER so_far AS total
+                    sum(s.cost) OVER so_far - s.cost + least(s.cost, b.burst) + max(v.tokens) OVER so_far AS total,
+                    max(v.permits) OVER so_far AS saved_permits
                 FROM (
                     SELECT * FROM ahead WHERE NOT (is_closed OR is_paused) UNION ALL SELECT * FROM ahead WHERE is_closed AND NOT is_paused LIMIT b.jobs
-                ) s WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
-                UNION ALL SELECT *, NULL, NULL, NULL FROM ahead WHERE me.limit_scopes & {HAS_PAUSES} > 0 AND is_paused
+                ) s, meshwork.saved_before(earlier, b.key, s.priority, s.seq, b.lane) v WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
+                UNION ALL SELECT *, NULL, NULL, NULL, NULL FROM ahead WHERE me.limit_scopes & {HAS_PAUSES} > 0 AND is_paused
             ) s
         ),
         firsts AS MATERIALIZED (SELECT * FROM turns WHERE fits),
@@ -336,10 +345,11 @@ BEGIN
         ) v(part, round)
         WHERE b.level IS NOT NULL AND (b.key, b.lane) NOT IN (SELECT t.key, t.handler FROM turns t WHERE t.nth = 1 AND NOT t.fits)
         UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ROW(
-            t.key, t.handler, CASE WHEN t.is_closed THEN 0 ELSE t.need END,
+            t.key, t.handler, CASE WHEN t.is_closed OR NOT (t.fits OR t.lacks_tokens) THEN 0 ELSE t.need END,
             CASE WHEN t.fits THEN me.steady_ms ELSE least(t.ready_ms, me.steady_ms + {WAKE_FALLBACK_MS}) END + {WAKE_FALLBACK_MS},
-            ARRAY[-t.priority::bigint, t.due_ms, t.seq]
-        )::meshwork.saving FROM turns t WHERE t.nth = 1 AND t.has_rate AND (t.need > 1 OR NOT t.fits)
+            ARRAY[-t.priority::bigint, coalesce(v.since_ms, me.steady_ms), t.seq], NULL
+        )::meshwork.saving FROM turns t, LATERAL (SELECT meshwork.saved_since(earlier, t.key, t.seq) AS since_ms) v
+        WHERE t.nth = 1 AND (NOT t.fits OR t.has_rate AND (t.need > 1 OR v.since_ms IS NOT NULL))
         UNION ALL SELECT NULL, NULL, NULL, 0, NULL, NULL WHERE EXISTS (SELECT FROM turns t WHERE t.nth > 1 AND NOT t.fits)
     LOOP
         IF r.area IS NULL AND r.jobs = 0 THEN
@@ -347,7 +357,12 @@ BEGIN
             gating.has_costs := true;
             CONTINUE;
         ELSIF r.area IS NULL THEN
-            gating.savings := gating.savings || r.saving;
+            -- A kept saving stays, and takes the new one's time, which says when to check the backlog again.
+            gating.savings := CASE WHEN ((r.saving).key, (r.saving).lane) IN (SELECT k.key, k.lane FROM unnest(kept) k) THEN ARRAY(
+                SELECT CASE WHEN v.key = (r.saving).key AND v.lane = (r.saving).lane
+                    THEN ROW(v.key, v.lane, v.tokens, (r.saving).until_ms, v.place, v.kept_for)::meshwork.saving ELSE v END
+                FROM unnest(gating.savings) v
+            ) ELSE gating.savings || r.saving END;
             CONTINUE;
         ELSIF r.tenant IS NULL THEN
             gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || jsonb_build_object(r.area, r.round));
@@ -372,7 +387,7 @@ END $$;
 -- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
 -- backlog of a paused key rests until the pause ends.
 --
--- Nodes claim again when a saving has its tokens, or after a second to renew it. They also do after a job with costs has
+-- A kept saving has a row even if no job is parked. Nodes claim again when it has its tokens, or after a second to renew it. They also do after a job with costs has
 -- joined or left a backlog, so that the key saves for its next job.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -385,7 +400,7 @@ BEGIN
                 WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
                 WHEN n.is_undecided THEN 0
                 WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
-                WHEN n.ready_ms IS NOT NULL AND (gating.is_crowded OR m.unstarted = 0) THEN n.ready_ms
+                WHEN n.ready_ms IS NOT NULL AND (gating.is_crowded OR m.unstarted = 0 AND NOT n.awaits_permit) THEN n.ready_ms
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
@@ -402,11 +417,11 @@ BEGIN
                 WHEN b.rests AND m.room > 0 THEN now_ms + {WAKE_FALLBACK_MS}
                 WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
-            END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for,
-            EXISTS (
+            END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for, v.kept_for,
+            v.kept_for IS NOT NULL OR EXISTS (
                 SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
-            ) AS has_jobs
+            ) AS is_needed
         FROM (
             SELECT key, lane, bool_or(has_changed) AS has_changed, bool_or(has_grown) AS has_grown, bool_or(rests) AS rests FROM (
                 SELECT *, false, false, false FROM unnest(gating.served) UNION ALL SELECT *, true, false, false FROM unnest(gating.drawn)
@@ -420,16 +435,20 @@ BEGIN
             SELECT m.room > 0 AND coalesce(gating.rooms -> g.label, '0') = '0' AS is_missed,
                 m.room > 0 AND b.has_changed AND gating.has_costs AS is_undecided,
                 CASE WHEN m.room > 0 AND NOT b.has_changed AND v.until_ms - {WAKE_FALLBACK_MS} > now_ms THEN v.until_ms - {WAKE_FALLBACK_MS}
-                END AS ready_ms
+                END AS ready_ms,
+                CASE WHEN v.key IS NOT NULL AND g.concurrency IS NOT NULL THEN
+                    m.room <= (SELECT t.permits FROM meshwork.saved_before(gating.savings, b.key, NULL, NULL, NULL) t)
+                        AND m.room < g.concurrency AND m.room IS DISTINCT FROM m.tokens
+                ELSE false END AS awaits_permit
         ) n
         -- Another claim may just have deleted the pause, because it has ended.
         CROSS JOIN LATERAL (SELECT CASE WHEN g.concurrency = 0 THEN coalesce(meshwork.pause_end(0, b.key), 0) END AS end_ms) p
     ),
     changed AS MATERIALIZED (
-        SELECT * FROM wanted b WHERE b.has_grown OR NOT b.has_jobs OR (
+        SELECT * FROM wanted b WHERE b.has_grown OR NOT b.is_needed OR (
             SELECT count(*) = 1 AND bool_and(
                 w.rules = me.limits_version AND w.check_ms = b.check_ms AND w.full_at IS NOT DISTINCT FROM b.full_at
-                AND w.saved_for IS NOT DISTINCT FROM b.saved_for AND (
+                AND w.saved_for IS NOT DISTINCT FROM b.saved_for AND w.kept_for IS NOT DISTINCT FROM b.kept_for AND (
                     w.saved_until_ms IS NOT DISTINCT FROM b.saved_until_ms
                     OR w.saved_until_ms BETWEEN now_ms + {WAKE_FALLBACK_MS} + 1 AND b.saved_until_ms
                 ) IS TRUE
@@ -445,9 +464,9 @@ BEGIN
             ) w
         ))
     )
-    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms, saved_tokens, saved_until_ms, saved_for)
-    SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms, b.saved_tokens, b.saved_until_ms, b.saved_for
-    FROM changed b WHERE b.has_jobs;
+    INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms, saved_tokens, saved_until_ms, saved_for, kept_for)
+    SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms, b.saved_tokens, b.saved_until_ms, b.saved_for, b.kept_for
+    FROM changed b WHERE b.is_needed;
 END $$;
 
 -- Returns the milliseconds until a claim can get further jobs past a gate, if that is a matter of time.
