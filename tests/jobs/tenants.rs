@@ -194,6 +194,34 @@ async fn load_shedding_rejects_only_the_overloaded_tenant() {
 }
 
 #[test_macros::actix]
+async fn new_node_applies_a_stored_weight_before_it_renews_its_lease() {
+    let node = |name| Mesh::builder(name).lease_term(Duration::from_secs(600)).slots(1);
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::sqlite(folder.path().join("jobs.db"));
+    let first = node("first").store(store.clone()).job_elsewhere::<Brief>().start().await.unwrap();
+    first.set_tenant_weight(&"heavy".parse().unwrap(), 100).await.unwrap();
+    for tenant in ["heavy", "light"] {
+        first.enqueue_all((0..500).map(|_| Enqueue::new(&Brief).tenant(tenant))).await.unwrap();
+    }
+    let (send, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move |_: Brief, cx: JobContext| {
+        let _ = send.send(cx.tenant().as_str() == "heavy");
+        async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            Ok(())
+        }
+    };
+    let second = node("second").store(store).job(handler).start().await.unwrap();
+    let mut heavy = 0;
+    for _ in 0..300 {
+        let next = tokio::time::timeout(Duration::from_secs(60), started.recv()).await;
+        heavy += usize::from(next.unwrap().unwrap());
+    }
+    assert!(heavy > 200, "the heavy tenant had {heavy} of 300 starts");
+    join_all([first, second].iter().map(|mesh| mesh.shutdown(Duration::ZERO))).await;
+}
+
+#[test_macros::actix]
 async fn running_node_applies_a_stored_weight() {
     const BACKLOG: usize = 2_000;
     let (send, mut started) = tokio::sync::mpsc::unbounded_channel();

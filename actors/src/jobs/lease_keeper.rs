@@ -69,7 +69,7 @@ use crate::store::messages::StoreRecipient;
 #[rtype(result = "()")]
 struct LeaseInput(Input);
 
-/// A renewal has reported a version of the stored weights that the node does not have.
+/// The store has at least this version of the weights, and the node has yet to read them.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct WeightsOutdated(u64);
@@ -450,6 +450,7 @@ impl Actor for LeaseKeeper {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.address().do_send(WeightsOutdated(self.setup.weights.version()));
         self.dispatch(ctx);
     }
 }
