@@ -18,7 +18,8 @@
 //!
 //! - Every accepted job has finished. It succeeded, or is dead for a reason that the faults explain.
 //! - No run of a job did anything after the next run had started.
-//! - No limit key or tenant had more runs at a time than its mesh-wide limit allows.
+//! - No limit key or tenant had more runs at a time than its mesh-wide limit allows, although some jobs
+//!   have several keys, and an operator has paused gates and updated jobs throughout.
 //! - The persisted outcome is that of the last run, whatever earlier runs tried to write.
 //! - A job was restarted only after its previous run was lost: either that node's generation has ended,
 //!   or an error is recorded.
@@ -49,7 +50,7 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use fastrand::Rng;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join5};
 use meshwork::JobId;
 use meshwork::admin::{JobRow, JobState};
 use meshwork::jobs::Recorded;
@@ -220,9 +221,12 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
     let callers = (0..CALLERS).map(|caller| enqueue(&front, part, caller, &is_over));
     let step_callers = (0..STEP_CALLERS).map(|_| enqueue_staged(&front, &is_over));
     let flow_callers = (0..STEP_CALLERS).map(|caller| flows::enqueue(&front, caller, &is_over));
-    let ((by_caller, said), (staged, flows)) = join(
-        join(join_all(callers), sessions::talk(&front, &is_over, GRACE)),
-        join(join_all(step_callers), join_all(flow_callers)),
+    let (by_caller, said, staged, flows, ()) = join5(
+        join_all(callers),
+        sessions::talk(&front, &is_over, GRACE),
+        join_all(step_callers),
+        join_all(flow_callers),
+        limits::operate(&front, &is_over),
     )
     .await;
     let (accepted, staged) = (by_caller.concat(), staged.concat());

@@ -18,7 +18,7 @@ use crate::sim::jobs::{
 };
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
-use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
+use crate::store::{Cancel, Insert, JobUpdate, NewJob, RetryJobs, StepRecord, UpdateJobs};
 use crate::wire::nudge::Nudge;
 
 /// How long a client waits for a ticket before resubmitting the job. At the same interval, a
@@ -148,6 +148,15 @@ impl World {
     pub fn retry(&mut self, job: JobId) -> bool {
         let is_requeued = self.ask(&RetryJobs { jobs: vec![job] }) == [job];
         self.operated(job, is_requeued)
+    }
+
+    /// Updates a job as an operator does, and returns `true` if it was still waiting.
+    pub fn update(&mut self, job: JobId, update: JobUpdate) -> bool {
+        let is_updated = self.ask(&UpdateJobs { jobs: vec![job], update }) == [job];
+        // As in `operated`, a revoked claim does not belong to the next request.
+        self.with_jobs_mut().store.take_changes();
+        (0..self.hosts.len()).for_each(|host| self.notify(host, Notice::Nudge(Nudge::WAKE)));
+        is_updated
     }
 
     /// Rewinds a flow as an operator does, and returns `true` unless that is refused.

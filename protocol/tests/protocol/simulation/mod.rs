@@ -30,3 +30,4 @@ mod schedules;
 mod steals;
 mod tenants;
 mod unlinked;
+mod updates;
