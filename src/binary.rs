@@ -73,7 +73,7 @@ fn without_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand]
     {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && (text.contains('@')
+            && (text.rfind('@').is_some_and(|at| at > 0)
                 || text.to_lowercase().contains("password") && text.contains('=')
                 || text.contains("://")
                 || text.ends_with('='))

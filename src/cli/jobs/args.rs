@@ -46,7 +46,7 @@ pub(crate) struct StoreArgs {
                   and the options on the command line provide the defaults. The value of \"after\" \
                   is a list of ids of jobs in the database or anywhere in the input. If one of them \
                   is missing or was skipped, the job is skipped too.\n\n\
-                  CSV needs a header row, and commas, semicolons or tabs between the values. Each \
+                  CSV needs a header row, and commas, semicolons, tabs or | between the values. Each \
                   row becomes a job for HANDLER, whose arguments are an object with one string per \
                   column. A malformed array or CSV file stores nothing. Nor does a CSV file with a \
                   row that looks like totals or units, unless you pass --suspect-rows.\n\n\
@@ -574,7 +574,7 @@ pub(crate) struct PauseArgs {
     pub(crate) gate: GateArgs,
 
     /// Resume the tenant or limit key after this time, such as 30s or 2h
-    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["queue", "restored"])]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_pause, conflicts_with_all = ["queue", "restored"])]
     pub(crate) time: Option<Duration>,
 
     /// Pause all queues and schedules, as after a restore. Use this before nodes start on a copy
@@ -620,6 +620,11 @@ pub(crate) struct GateArgs {
     /// A limit key, instead of a queue
     #[arg(long, value_name = "KEY", conflicts_with_all = ["queue", "restored"])]
     pub(crate) limit: Option<String>,
+}
+
+fn parse_pause(text: &str) -> Result<Duration, String> {
+    let time = Some(parse_duration(text)?).filter(|time| !time.is_zero());
+    time.ok_or_else(|| "must be above zero; to end a pause, use `meshwork resume`".into())
 }
 
 /// Parses a final status. Finished jobs are stored in the state of the same name.

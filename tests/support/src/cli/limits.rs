@@ -64,6 +64,8 @@ pub fn manage_limits(db: &[&str]) {
         ("weights remove acme", 1, "tenant acme has no stored weight"),
         ("pause --limit partner/*", 2, "use one exact name"),
         ("pause --tenant acme --for 366d", 2, "must be at most 365 days"),
+        ("pause --tenant acme --for 0s", 2, "must be above zero"),
+        ("pause --tenant acme --for @daily", 2, "'@daily'"),
         ("pause mail --for 1m", 2, "cannot be used with"),
         ("resume --tenant acme --limit k", 2, "cannot be used with"),
         ("enqueue hook --limit a\tb", 1, "1 to 256 bytes without control characters"),
