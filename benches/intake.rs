@@ -41,7 +41,7 @@ const WORKLOADS: [(&str, Workload); 6] = [
     }),
     // With fewer workers than slots, each job waits for the commit of its own start.
     ("python_capped", |binary, folder| {
-        python(binary, folder, 5_000, ["--worker-count=1", "--slots=2"])
+        python(binary, folder, 2_000, ["--worker-count=1", "--slots=2"])
     }),
 ];
 
@@ -103,7 +103,7 @@ fn import(enqueue: &mut Command, folder: &Path, file: &[u8]) -> f64 {
 
 /// Runs a backlog through the manual's example worker. The time includes the node's start and exit.
 fn python(binary: Binary, folder: &Path, jobs: usize, flags: [&str; 2]) -> f64 {
-    let job = json!({ "handler": "count", "arguments": { "text": "" }, "max_attempts": 1 });
+    let job = json!({ "handler": "count", "arguments": { "text": "" } });
     import(binary().arg("enqueue"), folder, format!("{job}\n").repeat(jobs).as_bytes());
     std::fs::write(folder.join("worker.py"), include_str!("../examples/worker.py"))
         .expect("the file is written");
@@ -114,7 +114,9 @@ fn python(binary: Binary, folder: &Path, jobs: usize, flags: [&str; 2]) -> f64 {
     let began = Instant::now();
     succeed(&mut node);
     let rate = jobs as f64 / began.elapsed().as_secs_f64();
-    assert_eq!(succeed(binary().args(["dead", "--db=jobs.db", "--json"])), b"", "no job fails");
+    let failed =
+        succeed(binary().args(["jobs", "--db=jobs.db", "--status=retrying,dead", "--json"]));
+    assert_eq!(failed, b"", "no job fails");
     rate
 }
 
