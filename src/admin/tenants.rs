@@ -8,7 +8,7 @@ use crate::MeshHandle;
 
 impl MeshHandle {
     /// Deletes a tenant's jobs with their steps and output, its actors and timers, its schedules, its
-    /// mesh-wide limit and its pause. Returns when nothing is left.
+    /// mesh-wide limit, its weight and its pause. Returns when nothing is left.
     ///
     /// No job of the tenant starts meanwhile. Unfinished jobs are cancelled, and **no compensation
     /// runs**. The call waits for running handlers to stop, and also deletes the jobs that are

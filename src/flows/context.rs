@@ -28,15 +28,15 @@ use crate::handlers::store::StepStore;
 /// 1. **A step retries itself.** Attempts, backoff and timeout belong to the [`Step`], and default to
 ///    the job's options. A flow that keeps finishing steps never times out.
 /// 2. **The handler sees only final results, and they never change.** That includes failures, and the
-///    order of results. A permanent error, such as that of a step, ends the flow. Any other error is
-///    retried, and then halts it. An operator's [retry](crate::MeshHandle::retry) reopens a failed step if
-///    no step began after its failure. Otherwise it takes [`retry_step`](crate::MeshHandle::retry_step).
+///    order of results. An operator's [retry](crate::MeshHandle::retry) reopens a failed step if no step
+///    began after its failure. Otherwise it takes [`retry_step`](crate::MeshHandle::retry_step).
 /// 3. **The handler cannot cut a try short.** If `try_join!` or `select!` drops a step because
 ///    another result has arrived, the step finishes its current try and is stored before the flow goes
 ///    on. A dropped wait loses no signal. Any other drop, as by `tokio::time::timeout`, is a mistake.
-/// 4. **A mistake halts the flow**, and cannot be caught. A halted flow runs no compensation until an
-///    operator retries or cancels it. Mistakes include a panic, a value that does not decode, a name
-///    that is used twice, and an exceeded limit.
+/// 4. **Only a decision ends a flow**: a permanent error, such as that of a step, a deadline or a
+///    cancellation. Any other error is retried, and then halts the flow. A mistake halts it at once, and
+///    cannot be caught: a panic, a value that does not decode, a name that is used twice, or an exceeded
+///    limit. A halted flow runs no compensation until an operator retries or cancels it.
 /// 5. **A replay does nothing.** Only steps have effects and emit output, and they do not nest.
 ///    Outside of steps, do not read the clock, draw random numbers or iterate over a `HashMap`.
 ///

@@ -80,7 +80,11 @@ fn row(setting: &Setting) -> String {
     };
     let default = setting.default();
     let is_value = !default.contains(' ') || default.starts_with('"');
-    let default = if is_value { format!("`{default}`") } else { default };
+    let default = match default.as_str() {
+        "" => "none".into(),
+        _ if is_value => format!("`{default}`"),
+        _ => default,
+    };
     format!("| `{key}`{flag} | {default} | {} | {} |\n", setting.range(), setting.about())
 }
 

@@ -96,7 +96,7 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 ///
 /// # Ordering
 ///
-/// On each node, jobs with a higher priority start first, and tenants are served in rotation.
+/// On each node, jobs with a higher priority start first, and tenants get their weighted shares.
 /// Otherwise jobs start in FIFO order. Jobs that arrive together, as in a batch, start in the order
 /// in which they were created.
 ///
