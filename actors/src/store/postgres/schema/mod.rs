@@ -83,6 +83,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/exchange.sql"),
         include_str!("functions/solo.sql"),
         include_str!("functions/jobs/polls.sql"),
+        include_str!("functions/jobs/waits.sql"),
         include_str!("functions/nodes/relay.sql"),
         include_str!("functions/nodes/subscribers.sql"),
         include_str!("functions/jobs/output.sql"),
