@@ -23,6 +23,7 @@ use meshwork_protocol::store::{BulkAction, Leases, NodeStatus, StoreError};
 use tokio::sync::{Mutex, oneshot};
 
 use super::connection::ClientConnection;
+use super::outcomes::Stored;
 use crate::handle::backend::Backend;
 use crate::jobs::calls::{CallError, is_message};
 use crate::jobs::follow::tail::{TailEvents, events};
@@ -70,15 +71,24 @@ impl ClientBackend {
         Ok(placer)
     }
 
-    /// Waits for a job. `handler` is set if the job has just been enqueued.
-    async fn await_job(
+    /// Stores the job of a call, if possible so that the node which finishes it notifies this client.
+    async fn store_call(
         &self,
-        job: JobId,
-        handler: Option<&'static str>,
-    ) -> Result<Recorded, OutcomeError> {
+        batch: Batch,
+        handler: &'static str,
+    ) -> Result<(JobId, Stored), EnqueueError> {
+        let Some(name) = self.connection.reachable_name() else {
+            return Ok((self.enqueue(batch).await?.accepted()[0].id, Stored::JustNow(handler)));
+        };
+        let tickets = self.placer().await?.enqueue_from(name, self.open_store()?, batch).await?;
+        let job = &tickets.accepted()[0];
+        Ok((job.id, if job.duplicate { Stored::Earlier } else { Stored::AsCall }))
+    }
+
+    async fn await_job(&self, job: JobId, stored: Stored) -> Result<Recorded, OutcomeError> {
         let (caller, recorded) = oneshot::channel();
         let awaits = &self.connection.awaits;
-        awaits.send((job, handler, caller)).await.map_err(|_| OutcomeError::Stopped)?;
+        awaits.send((job, stored, caller)).await.map_err(|_| OutcomeError::Stopped)?;
         recorded.await.unwrap_or(Err(OutcomeError::Stopped))
     }
 }
@@ -98,7 +108,8 @@ impl Backend for ClientBackend {
         handler: Option<&'static str>,
     ) -> BoxFuture<'_, Result<Recorded, OutcomeError>> {
         let is_new = unix_ms().abs_diff(job.unix_ms()) < NEW_FOR_MS;
-        Box::pin(self.await_job(job, handler.filter(|_| is_new)))
+        let stored = handler.filter(|_| is_new).map_or(Stored::Earlier, Stored::JustNow);
+        Box::pin(self.await_job(job, stored))
     }
 
     fn outcome_within(
@@ -120,8 +131,8 @@ impl Backend for ClientBackend {
         let (is_message, mut batch) = (is_message(&job), Batch::new());
         batch.push_untyped(job);
         Box::pin(async move {
-            let job = self.enqueue(batch).await?.accepted()[0].id;
-            let reply = async { Ok(self.await_job(job, Some(handler)).await?) };
+            let (job, stored) = self.store_call(batch, handler).await?;
+            let reply = async { Ok(self.await_job(job, stored).await?) };
             match is_message {
                 true => self.connection.stalls.guard_message(job, is_shared, reply).await,
                 false => self.connection.stalls.guard_job(job, reply).await,

@@ -1,5 +1,7 @@
 //! Runs a client's store on a thread of its own, so that the caller needs no actix system.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix_rt::System;
@@ -33,6 +35,8 @@ pub(super) struct ClientConnection {
     /// Sends the ids of jobs that this client has cancelled to the client's thread. The thread then
     /// answers the callers that await those jobs.
     pub(super) cancelled: mpsc::Sender<JobId>,
+    name: NodeId,
+    is_reachable: Arc<AtomicBool>,
     /// Set to `true` to stop the thread, which drops the receiver once it has closed the store.
     is_closing: watch::Sender<bool>,
 }
@@ -57,9 +61,10 @@ impl ClientConnection {
         let (awaits, awaited) = mpsc::channel(LOOKUP_ROTATION_MAX);
         let (cancelled, cancellations) = mpsc::channel(LOOKUP_ROTATION_MAX);
         let (is_closing, mut closing) = watch::channel(false);
+        let (name, is_reachable) = (client_name(fastrand::u64(..)), Arc::<AtomicBool>::default());
+        let address = (name.clone(), is_reachable.clone());
         let serve = async move || {
-            let is_own = !matches!(store.0, StoreKind::Shared(_));
-            let name = client_name(fastrand::u64(..));
+            let (is_own, (name, is_reachable)) = (!matches!(store.0, StoreKind::Shared(_)), address);
             let started = tokio::select! {
                 started = start(store.0, &name, may_upgrade, wait) => started,
                 () = opened.closed() => return,
@@ -68,6 +73,7 @@ impl ClientConnection {
                 Ok((handle, notices)) => (handle.encrypted(store.1.as_ref()), notices),
                 Err(error) => return drop(opened.send(Err(error))),
             };
+            is_reachable.store(notices.is_some(), Ordering::Relaxed);
             let (live, route) = ClientLive::start(&store, &name, notices.is_some());
             let subscriptions = live.live.clone();
             // If the caller has stopped waiting, the channels below are closed too, so the thread
@@ -78,8 +84,9 @@ impl ClientConnection {
                 OutputPoller::start(&store),
                 StallWatch::start(&store),
             ))));
+            let address = (name, &*is_reachable);
             tokio::select! {
-                () = outcomes::serve(&store, name, notices, &route, awaited, cancellations) => {}
+                () = outcomes::serve(&store, address, notices, &route, awaited, cancellations) => {}
                 _ = closing.changed() => {}
             }
             subscriptions.close().await;
@@ -92,7 +99,13 @@ impl ClientConnection {
             StoreError::Failed(format!("failed to start the client's thread: {error}"))
         })?;
         let (store, live, poller, stalls) = handle.await.unwrap_or(Err(StoreError::Stopped))?;
-        Ok(Self { store, live, poller, stalls, awaits, cancelled, is_closing })
+        Ok(Self { store, live, poller, stalls, awaits, cancelled, name, is_reachable, is_closing })
+    }
+
+    /// Returns the name under which nodes can notify this client, unless the store is SQLite or is
+    /// behind a pooler.
+    pub(super) fn reachable_name(&self) -> Option<&NodeId> {
+        self.is_reachable.load(Ordering::Relaxed).then_some(&self.name)
     }
 
     pub(super) fn is_closed(&self) -> bool {

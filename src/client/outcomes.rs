@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::Recipient;
 use actix_rt::time::sleep;
@@ -26,14 +27,24 @@ use super::live::ParcelsStored;
 
 type OutcomeSender = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
-/// A job, its handler, and the caller that waits for the job's outcome. The handler is set only if
-/// the job has just been enqueued.
-pub(super) type Awaited = (JobId, Option<&'static str>, OutcomeSender);
+/// How an awaited job was stored.
+pub(super) enum Stored {
+    /// A while ago, or by another process.
+    Earlier,
+    /// By this client a moment ago, for this handler.
+    JustNow(&'static str),
+    /// By this client a moment ago, with the client as its origin.
+    AsCall,
+}
 
-/// Answers callers until `awaited` is closed or the store is permanently unavailable.
+/// A job, and the caller that waits for its outcome.
+pub(super) type Awaited = (JobId, Stored, OutcomeSender);
+
+/// Answers callers until `awaited` is closed or the store is permanently unavailable. Clears
+/// `is_reachable` if notifications turn out not to reach the client.
 pub(super) async fn serve(
     store: &StoreHandle,
-    name: NodeId,
+    (name, is_reachable): (NodeId, &AtomicBool),
     mut notices: Option<Notices>,
     route: &Recipient<ParcelsStored>,
     mut awaited: mpsc::Receiver<Awaited>,
@@ -70,9 +81,10 @@ pub(super) async fn serve(
                 let asked = std::mem::take(&mut asked);
                 outcomes.handle(Clock.now(), Input::LookedUp { asked, answer });
             }
-            is_reachable = &mut notify => {
+            is_listening = &mut notify => {
                 notifier.sent();
-                if is_reachable == Ok(false) {
+                if is_listening == Ok(false) {
+                    is_reachable.store(false, Ordering::Relaxed);
                     outcomes.set_watching(false);
                 }
             }
@@ -85,13 +97,14 @@ pub(super) async fn serve(
             }
             () = timer => {}
         }
-        for (job, handler, caller) in arrived.drain(..) {
+        for (job, stored, caller) in arrived.drain(..) {
             last_waiter += 1;
             let waiter = WaiterId(last_waiter);
             callers.insert(waiter, caller);
-            let input = match handler {
-                Some(handler) => Input::AwaitOwn { waiter, job, handler },
-                None => Input::Await { waiter, job },
+            let input = match stored {
+                Stored::Earlier => Input::Await { waiter, job },
+                Stored::JustNow(handler) => Input::AwaitOwn { waiter, job, handler },
+                Stored::AsCall => Input::AwaitCall { waiter, job },
             };
             outcomes.handle(Clock.now(), input);
         }
@@ -125,7 +138,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Returns the next watched jobs that have finished, or `None` if the store sends no hints.
+/// Returns the next called or watched jobs that have finished, or `None` if the store sends no hints.
 /// Hints about parcels go to `route`.
 async fn finished(
     notices: Option<&mut Notices>,

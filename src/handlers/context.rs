@@ -243,7 +243,7 @@ impl JobContext {
     }
 
     /// Returns the id of the node on which the job was enqueued. If no node accepted the job, this
-    /// is a placeholder such as `(schedule)`.
+    /// is a placeholder such as `(schedule)`, or the generated name of the client that called it.
     pub fn origin(&self) -> &NodeId {
         &self.0.job.spec.origin
     }

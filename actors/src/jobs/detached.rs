@@ -44,7 +44,11 @@ impl Placer {
     ///
     /// Returns an [`EnqueueError`] if the job exceeds a limit.
     pub fn place(&self, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
-        let spec = checked_job(request.into_detached_job(&self.origin, unix_ms()))?;
+        self.place_from(&self.origin, request)
+    }
+
+    fn place_from(&self, origin: &NodeId, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
+        let spec = checked_job(request.into_detached_job(origin, unix_ms()))?;
         // A job without a routing key is placed by its id.
         let owner = match &spec.key {
             Some(key) => self.ring.owner_of(key),
@@ -64,14 +68,28 @@ impl Placer {
         store: &StoreHandle,
         batch: Batch,
     ) -> Result<Tickets, EnqueueError> {
+        self.enqueue_from(&self.origin, store, batch).await
+    }
+
+    /// Like [`enqueue`](Self::enqueue), but nodes notify the client `origin` when the jobs finish.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `enqueue`.
+    pub async fn enqueue_from(
+        &self,
+        origin: &NodeId,
+        store: &StoreHandle,
+        batch: Batch,
+    ) -> Result<Tickets, EnqueueError> {
         let requests = checked_requests(batch)?;
         let chosen = ChosenIds::of(&requests);
         if requests.len() > 1 {
             chosen.check(&store.identities).await?;
         }
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
-        let jobs = requests.into_iter().map(|it| self.place(it)).collect::<Result<Vec<_>, _>>()?;
-        let insert = Insert { owner: self.owner(), jobs };
+        let jobs = requests.into_iter().map(|it| self.place_from(origin, it));
+        let insert = Insert { owner: self.owner(), jobs: jobs.collect::<Result<_, _>>()? };
         let inserted = match insert.jobs.is_empty() {
             true => Vec::new(),
             false => store.insert.call_for(insert.tenant(), insert).await?,

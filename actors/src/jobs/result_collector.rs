@@ -14,7 +14,7 @@
 //! It sends:
 //!
 //! - `Lookup` and `Cancel` to the store;
-//! - a `Finished` hint to the node that accepted a job, when the job finishes on this node;
+//! - a `Finished` hint to the node or client that accepted a job, when the job finishes on this node;
 //! - a `Cancelled` hint to the node that runs a cancelled job, or [`JobCancelled`] if that is this
 //!   node;
 //! - requests to watch jobs for their outcomes, and the hints that answer such requests, to the

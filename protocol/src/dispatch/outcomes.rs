@@ -1,8 +1,8 @@
 //! Delivers the outcomes of jobs to the callers that await them.
 //!
-//! When a job finishes on this node, the node that accepted it is notified. Successful outcomes are
-//! also cached for a while. Other outcomes are always read from the store, because the job may have
-//! been retried manually since.
+//! When a job finishes on this node, its *origin* is notified: the node that accepted the job, or the
+//! client that called it. Successful outcomes are also cached for a while. Other outcomes are always
+//! read from the store, because the job may have been retried manually since.
 //!
 //! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
 //! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
@@ -12,8 +12,8 @@
 //! and often finishes on this node. The delay is longer if recently awaited jobs have finished on
 //! this node.
 //!
-//! A client, and a node with unlinked peers, also *watches* its jobs: it asks the nodes to send
-//! those hints through the store.
+//! A client, and a node with unlinked peers, also *watches* the jobs that it awaits: it asks the
+//! nodes to send those hints through the store. A client's calls need no watch.
 //!
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
@@ -44,11 +44,10 @@ use crate::machine::Machine;
 use crate::sort::{CollectOrdered, IntoSorted};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
-use crate::wire::hint::Hint;
+use crate::wire::hint::{Hint, is_client};
 
-/// The minimum interval between notifications of finished jobs. Each notification goes to the node
-/// that accepted the jobs. The first notification is sent at once, because a caller may be waiting
-/// for it.
+/// The minimum interval between notifications of finished jobs to their origins. The first
+/// notification is sent at once, because a caller may be waiting for it.
 const NOTIFY_ORIGINS_EVERY: Duration = Duration::from_millis(2);
 
 /// Identifies a caller that waits for an outcome. The driver assigns the ids and never reuses them.
@@ -82,13 +81,20 @@ pub enum Input {
         /// up.
         handler: &'static str,
     },
+    /// A caller waits for a job that this client has just stored with itself as the origin.
+    AwaitCall {
+        /// The caller.
+        waiter: WaiterId,
+        /// The job.
+        job: JobId,
+    },
     /// The answer to [`Effect::FindAbandoned`]: the callers that have stopped waiting.
     Abandoned(HashSet<WaiterId>),
     /// A job has finished on this node, and its final outcome is stored.
     Ended {
         /// The job.
         job: JobId,
-        /// The node that accepted the job.
+        /// The node that accepted the job, or the client that called it.
         origin: NodeId,
         /// The job's outcome.
         recorded: Recorded,
@@ -300,17 +306,37 @@ impl Outcomes {
         self.effects.push_back(Effect::Answer { waiter, answer });
     }
 
-    fn wait_for_own(&mut self, now: Instant, waiter: WaiterId, job: JobId, handler: &'static str) {
+    /// Adds a caller of a job that this client has just stored. Returns `true` if the job's first
+    /// lookup has yet to be scheduled.
+    fn wait_for_stored(&mut self, now: Instant, waiter: WaiterId, job: JobId) -> bool {
         let is_known = self.recent.get(job).is_some()
             || self.waiting.contains_key(&job)
             || self.unawaited.contains(&job);
         if is_known || self.node.is_none() || self.waiting_count >= AWAITS_MAX {
-            return self.wait(now, waiter, job, false);
+            self.wait(now, waiter, job, false);
+            return false;
         }
         self.waiting.insert(job, vec![waiter]);
         self.waiting_count += 1;
         self.late.extend(self.is_lookup_in_flight.then_some(waiter));
         self.to_look_up.add_to_rotation(job);
+        true
+    }
+
+    fn wait_for_call(&mut self, now: Instant, waiter: WaiterId, job: JobId) {
+        if self.wait_for_stored(now, waiter, job) {
+            // No node reports a job that expires or is cancelled while it is queued.
+            self.early.add(now + EARLY_LOOKUP_TICK, job);
+            if self.watches.as_ref().is_some_and(|it| !it.is_listening(now)) {
+                self.watch(now, job, false);
+            }
+        }
+    }
+
+    fn wait_for_own(&mut self, now: Instant, waiter: WaiterId, job: JobId, handler: &'static str) {
+        if !self.wait_for_stored(now, waiter, job) {
+            return;
+        }
         // If the previous job is still awaited, poll instead of relying on hints. Concurrent
         // callers share their lookups, whereas hints are rate-limited and would cap their
         // throughput.
@@ -440,9 +466,11 @@ impl Outcomes {
     fn notify_origins(&mut self, now: Instant) {
         self.notify_at = (!self.to_notify.is_empty()).then_some(now + NOTIFY_ORIGINS_EVERY);
         for (node, jobs) in std::mem::take(&mut self.to_notify).into_sorted() {
-            for jobs in jobs.chunks(FINISHED_IDS_MAX) {
-                self.effects
-                    .push_back(Effect::NotifyFinished { node: node.clone(), jobs: jobs.to_vec() });
+            for jobs in jobs.chunks(FINISHED_IDS_MAX).map(<[_]>::to_vec) {
+                self.effects.push_back(match is_client(&node) {
+                    true => Effect::Relay(Some(node.clone()), Hint::Finished(jobs)),
+                    false => Effect::NotifyFinished { node: node.clone(), jobs },
+                });
             }
         }
     }
@@ -459,6 +487,7 @@ impl Machine for Outcomes {
             Input::AwaitOwn { waiter, job, handler } => {
                 self.wait_for_own(now, waiter, job, handler);
             }
+            Input::AwaitCall { waiter, job } => self.wait_for_call(now, waiter, job),
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),
             Input::Cancelled(cancelled) => self.cancelled(cancelled),

@@ -19,7 +19,7 @@ pub enum Hint {
     Cancelled,
     /// The sender wants to be notified when these jobs finish.
     Watch(Vec<JobId>),
-    /// These jobs, which the receiver has watched, may have finished.
+    /// These jobs, which the receiver has called or watched, may have finished.
     Finished(Vec<JobId>),
     /// The store has parcels for the receiver.
     Parcels,

@@ -210,6 +210,34 @@ async fn only_cancellations_and_awaited_outcomes_send_hints_and_no_notification_
 }
 
 #[test_macros::actix]
+async fn client_is_notified_of_each_call_without_watching_it() {
+    let url = SERVER.url(&database(&SERVER));
+    let store = Store::postgres(&url).unwrap();
+    let worker = node("worker", &store).job(work).actor::<Text, Append>();
+    let (_worker, client) = (worker.start().await.unwrap(), Client::connect(store).await.unwrap());
+    client.call(Work(false)).await.unwrap();
+    let log = Log::open(&url).await;
+    let origin = log.sql.query_one("SELECT origin FROM meshwork.jobs", &[]).await.unwrap();
+    log.sql.batch_execute(&format!("LISTEN \"{}\"", origin.get::<_, &str>(0))).await.unwrap();
+
+    let calls = (0..8).map(async |n| {
+        client.call(Work(false)).await.unwrap();
+        client.call(Text::message(n.to_string(), &Append("a".into()))).await.unwrap();
+    });
+    futures_util::future::join_all(calls).await;
+    let later = "SELECT id::text FROM meshwork.jobs ORDER BY seq OFFSET 1";
+    let calls = log.sql.query(later, &[]).await.unwrap();
+    assert_eq!(calls.len(), 16);
+    for id in calls.iter().map(|row| row.get::<_, &str>(0)) {
+        let names_it = |line: &String| line.contains(" hint worker finished ") && line.contains(id);
+        eventually(id, async || log.lines.borrow().iter().any(names_it)).await;
+    }
+    // The first call's watch may have been sent late.
+    let watches = log.lines.borrow().iter().filter(|line| line.contains(" watch ")).count();
+    assert!(watches <= 1, "{:?}", log.lines);
+}
+
+#[test_macros::actix]
 async fn linked_nodes_send_no_hint_through_the_store() {
     let url = SERVER.url(&database(&SERVER));
     let store = Store::postgres(&url).unwrap();

@@ -34,6 +34,7 @@ pub(super) struct OwnWatches {
     jobs: Vec<JobId>,
     due_at: Option<Instant>,
     repeat_at: Instant,
+    listens_until: Instant,
 }
 
 impl OwnWatches {
@@ -55,7 +56,16 @@ impl OwnWatches {
         let mut jobs = take(&mut self.jobs);
         jobs.retain(|job| awaited.contains_key(job));
         jobs.order_by(Ord::cmp);
+        if !jobs.is_empty() {
+            self.listens_until = now + WATCH_AGAIN;
+        }
         jobs.split_off(jobs.len().saturating_sub(LOOKUP_ROTATION_MAX))
+    }
+
+    /// Returns `true` if a watch was sent recently. A client listens for hints only for a
+    /// [`WATCH_TERM`] after its last watch.
+    pub(super) fn is_listening(&self, now: Instant) -> bool {
+        now < self.listens_until
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -102,7 +112,7 @@ mod tests {
     use crate::dispatch::deque::fixtures::{at_ms, node, spec};
     use crate::job::Recorded;
     use crate::machine::Machine;
-    use crate::wire::hint::Hint;
+    use crate::wire::hint::{Hint, client_name};
 
     fn hints(it: &mut Outcomes) -> Vec<Effect> {
         std::iter::from_fn(|| it.poll_effect())
@@ -139,6 +149,34 @@ mod tests {
             hints(&mut it) == [Effect::Relay(None, Hint::Watch(vec![job]))]
         };
         assert_eq!((0..90).filter(is_watched).collect::<Vec<_>>(), [5, 25, 45]);
+    }
+
+    #[test]
+    fn node_notifies_the_client_that_called_a_job_without_a_watch() {
+        let (mut it, job) = (Outcomes::new(node("a"), at_ms(0)), spec(1).id);
+        let (origin, recorded) = (client_name(7), Recorded::Succeeded("1".into()));
+        it.handle(at_ms(0), Input::Ended { job, origin: origin.clone(), recorded });
+        assert_eq!(it.poll_effect(), Some(Effect::Relay(Some(origin), Hint::Finished(vec![job]))));
+        assert_eq!(it.poll_effect(), None);
+    }
+
+    #[test]
+    fn client_watches_a_call_only_to_keep_listening_and_looks_it_up_when_notified() {
+        let mut it = Outcomes::without_hints(client_name(7), at_ms(0));
+        it.set_watching(true);
+        let is_watched = |ms: &u64| {
+            let (now, job) = (at_ms(*ms), spec(*ms).id);
+            it.handle(now, Input::AwaitCall { waiter: WaiterId(*ms), job });
+            let watch = it.poll_effect();
+            assert_eq!(it.poll_effect(), None);
+            it.handle(now, Input::EndedElsewhere(vec![job]));
+            assert_eq!(it.poll_effect(), Some(Effect::LookUp { jobs: vec![job] }));
+            it.handle(now, Input::LookedUp { asked: vec![job], answer: Ok(Vec::new()) });
+            assert!(matches!(it.poll_effect(), Some(Effect::Answer { .. })));
+            watch == Some(Effect::Relay(None, Hint::Watch(vec![job])))
+        };
+        let times = [1, 2, 19_000, 21_000, 22_000, 90_000];
+        assert_eq!(times.into_iter().filter(is_watched).collect::<Vec<_>>(), [1, 21_000, 90_000]);
     }
 
     #[test]
