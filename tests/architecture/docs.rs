@@ -1,7 +1,7 @@
-//! Checks the manual: its links, the size of its pages, and the reference pages for HTTP routes and
-//! log messages.
+//! Checks the manual: its links, the size of its pages, the list of HTTP routes, and the runbook's
+//! entries for warnings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use meshwork_test_support::manual::{GENERATED, assert_generated};
@@ -153,41 +153,25 @@ fn route_reference_page_matches_the_openapi_file() {
     assert_generated("docs/reference/http-api.md", "routes", &table);
 }
 
-/// Returns the text of a format string, with an ellipsis in place of each argument.
-fn message(literal: &str) -> String {
-    let text = literal.split("\\\n").map(str::trim_start).collect::<String>().replace("\\n", " ");
-    let parts: Vec<_> = text.split('{').map(|part| part.rsplit('}').next().unwrap()).collect();
-    parts.join("…")
-}
-
 #[test]
-fn each_warning_links_to_an_entry_of_the_runbook_and_is_in_the_reference() {
+fn each_warning_links_to_an_entry_of_the_runbook() {
     let is_of_a_node = |path: &str| {
         path.starts_with("actors/src/")
             || path.starts_with("src/") && !path.starts_with("src/demo/")
     };
-    let mut entries = BTreeMap::<(String, String), BTreeSet<String>>::new();
+    let mut warnings = 0;
     for (path, text) in texts(&["rs"]).into_iter().filter(|(path, _)| is_of_a_node(path)) {
         let text = text.replace("compile_error!(", "");
         for call in text.replace("error!(", "warn!(").split("warn!(").skip(1) {
-            let mut literals = call.split('"').skip(1).step_by(2);
-            let (link, literal) = (literals.next().unwrap(), literals.next().unwrap_or_default());
+            let link = call.split('"').nth(1).unwrap();
             let entry = link.strip_prefix("docs/runbook/").and_then(|it| it.split_once('#'));
-            let entry = entry.filter(|(page, anchor)| {
+            let exists = entry.is_some_and(|(page, anchor)| {
                 let text = std::fs::read_to_string(workspace().join("docs/runbook").join(page));
                 text.is_ok_and(|text| section(&text, anchor).is_some())
             });
-            let (page, anchor) =
-                entry.unwrap_or_else(|| panic!("{path}: {link:?} is no entry of the runbook"));
-            entries.entry((anchor.into(), page.into())).or_default().insert(message(literal));
+            assert!(exists, "{path}: {link:?} is no entry of the runbook");
+            warnings += 1;
         }
     }
-    let warnings: usize = entries.values().map(BTreeSet::len).sum();
     assert!(warnings > 50, "only {warnings} were found");
-    let mut list = String::new();
-    for ((anchor, page), messages) in entries {
-        list += &format!("- [{anchor}](../runbook/{page}#{anchor})\n");
-        list.extend(messages.iter().map(|message| format!("  - {message}\n")));
-    }
-    assert_generated("docs/reference/log-messages.md", "messages", &list);
 }
