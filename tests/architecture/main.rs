@@ -13,7 +13,6 @@ mod exports;
 mod features;
 mod growth;
 mod imports;
-mod pass_layout;
 mod public_api;
 mod recipients;
 mod runtime;
