@@ -64,7 +64,8 @@ impl ClientConnection {
         let (name, is_reachable) = (client_name(fastrand::u64(..)), Arc::<AtomicBool>::default());
         let address = (name.clone(), is_reachable.clone());
         let serve = async move || {
-            let (is_own, (name, is_reachable)) = (!matches!(store.0, StoreKind::Shared(_)), address);
+            let (is_own, (name, is_reachable)) =
+                (!matches!(store.0, StoreKind::Shared(_)), address);
             let started = tokio::select! {
                 started = start(store.0, &name, may_upgrade, wait) => started,
                 () = opened.closed() => return,

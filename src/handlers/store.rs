@@ -36,13 +36,7 @@ pub(crate) struct NodeFlows {
     /// write.
     pub(crate) deque: StoreRecipient<SaveStep>,
     pub(crate) metrics: Arc<Metrics>,
-    cache: Mutex<FlowCache>,
-}
-
-impl NodeFlows {
-    pub(crate) fn new(deque: StoreRecipient<SaveStep>, metrics: Arc<Metrics>) -> Self {
-        Self { deque, metrics, cache: Mutex::default() }
-    }
+    pub(crate) cache: Arc<Mutex<FlowCache>>,
 }
 
 /// Marks the attempts of a `TestMesh` or a test context.
@@ -86,17 +80,22 @@ impl StepStore {
         match self {
             Self::Node(store) if job.has_steps => {
                 known = node.map_or(known, |node| lock(&node.cache).take(job));
+                let mut early =
+                    node.and_then(|node| lock(&node.cache).take_early_read(job, &known));
                 loop {
-                    let changes = call_for_tenant(
-                        &store.resume_flow,
-                        Some(&job.spec.tenant),
-                        known.request(job.spec.id),
-                    )
-                    .await?;
+                    let (is_early, read) = (early.is_some(), known.request(job.spec.id));
+                    let changes = match early.take() {
+                        Some(changes) => changes,
+                        None => {
+                            call_for_tenant(&store.resume_flow, Some(&job.spec.tenant), read)
+                                .await?
+                        }
+                    };
                     let mut results =
                         changes.flow.steps.iter().filter_map(|it| it.result.as_deref());
                     results.try_for_each(Locked::check)?;
-                    if known.update(job.token, changes) {
+                    // Quiet waits rely on hints, which the attempt did not get before it began.
+                    if known.update(job.token, changes) && (!is_early || known.quiet.is_empty()) {
                         break;
                     }
                 }

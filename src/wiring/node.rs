@@ -202,6 +202,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         metrics,
         keyring: Arc::new(ArcSwap::from_pointee(parts.keyring)),
         load: Arc::default(),
+        flows: Arc::default(),
         weights: parts.setup.weights.clone(),
         table,
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
@@ -289,7 +290,11 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     // Add the handlers' extensions before any actor starts, because handlers may run before `start`
     // returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
-    let flows = NodeFlows::new(StoreRecipient::through(deque.clone()), shared.metrics.clone());
+    let flows = NodeFlows {
+        deque: StoreRecipient::through(deque.clone()),
+        metrics: shared.metrics.clone(),
+        cache: w.writes("TenantShard", &shared.flows),
+    };
     let extensions = extensions.with(flows);
     let (appender, appends) =
         Appender::new(store.append_output.clone(), live.clone(), shared.metrics.clone());

@@ -10,8 +10,9 @@ use crate::actors::recorded;
 use crate::sources::{crates, is_test};
 
 /// Recipients that the wiring does not supply, as `(file, message, origin)`.
-const GIVEN_LATER: [(&str, &str, &str); 7] = [
+const GIVEN_LATER: [(&str, &str, &str); 8] = [
     ("actors/src/admin/mod.rs", "CancelJobs", "held by the `Mesh` handle, which is not an actor"),
+    ("actors/src/admin/mod.rs", "PostSignal", "held by the `Mesh` handle, which is not an actor"),
     (
         "actors/src/jobs/steal_session.rs",
         "OfferArrived",

@@ -49,7 +49,8 @@ impl Admin<'_> {
 
     async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {
         let to = post.to.clone();
-        let posted = self.store.signal.call_for(to.tenant().cloned(), post).await?;
+        let store = self.node.map_or(&self.store.signal, |node| &node.signal);
+        let posted = store.call_for(to.tenant().cloned(), post).await?;
         let job = SignalError::check(posted, &to)?;
         self.wake();
         Ok(job)

@@ -21,6 +21,7 @@ mod traces;
 mod weights;
 
 use actix::Recipient;
+use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::wire::nudge::Nudge;
 
 pub use self::changes::Skipped;
@@ -33,7 +34,7 @@ pub use self::search::Pages;
 pub use self::traces::TracedJob;
 pub use self::weights::WeightError;
 use crate::jobs::messages::CancelJobs;
-use crate::store::messages::StoreHandle;
+use crate::store::messages::{StoreHandle, StoreRecipient};
 
 /// Acts on a store for an operator, with or without a node.
 #[derive(Clone, Copy)]
@@ -47,6 +48,8 @@ pub struct Admin<'a> {
 pub struct LocalNode {
     /// Cancels jobs, and notifies the nodes that run them and the callers that await them.
     pub cancel: Recipient<CancelJobs>,
+    /// Sends signals, and lets the node claim a flow that a signal wakes in the same commit.
+    pub signal: StoreRecipient<PostSignal>,
     /// Nudges all nodes after jobs have become due. Set only if the store cannot notify the nodes
     /// itself.
     pub wake: Option<Box<dyn Fn(Nudge) + Send + Sync>>,

@@ -7,6 +7,7 @@
 //!
 //! - enqueue requests from the application and from handlers (see `callers.rs`);
 //! - the [`SaveStep`] of a flow that starts children, which it plans and passes on to the store;
+//! - the application's [`PostSignal`], which it passes on to the store, with a claim if it is idle;
 //! - [`Reports`] from the executor;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] from the stealer;
 //! - [`NudgeNodes`] and [`ShedMessages`] from the host of actors;
@@ -33,7 +34,7 @@
 mod requests;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -47,6 +48,7 @@ use meshwork_protocol::dispatch::host_event::HostEvent;
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::dispatch::placement::EnqueueRefusal;
 use meshwork_protocol::dispatch::roles::PeerProfile;
+use meshwork_protocol::flow::cache::FlowCache;
 use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::job::handlers::HandlerSet;
 use meshwork_protocol::job::obstacle::Obstacle;
@@ -55,6 +57,7 @@ use meshwork_protocol::member::load::LoadReport;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::fair_queue::joint_tenant;
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted};
 use meshwork_protocol::store::{
     Inserted, Leases, ReadIdentities, SaveStep, Saved, StoreError, StoreResult, Unserved,
     UnservedHandler,
@@ -136,6 +139,8 @@ pub struct Setup {
     pub metrics: Arc<Metrics>,
     /// The cell in which the deque's length is published.
     pub load: Arc<LoadCell>,
+    /// The steps of recently resumed flows, to which signals add the steps that they return.
+    pub flows: Arc<Mutex<FlowCache>>,
     /// A snapshot of the hash ring, which maps each routing key to its owner.
     pub ring: Arc<ArcSwap<HashRing>>,
     /// A snapshot of the member table.
@@ -467,6 +472,27 @@ impl Handler<Call<SaveStep>> for DequeOwner {
             Input::Inserted { plans, outcomes }
         });
         SpawnedResponse::new(async move { saved.await.unwrap_or(Err(StoreError::Stopped)) })
+    }
+}
+
+impl Handler<Call<PostSignal>> for DequeOwner {
+    type Result = SpawnedResponse<StoreResult<Posted>>;
+
+    fn handle(&mut self, Call(signal): Call<PostSignal>, ctx: &mut Self::Context) -> Self::Result {
+        self.refresh();
+        self.dispatch(ctx);
+        let now = self.driver.now();
+        let claim = self.driver.machine_mut().claim_with_signal(now);
+        let Recipients { store, failed, .. } = &self.recipients;
+        let Some(claim) = claim else {
+            return SpawnedResponse::new(
+                store.signal.call_for(signal.to.tenant().cloned(), signal),
+            );
+        };
+        let (caller, posted) = oneshot::channel();
+        let claimed = store.signal_and_claim(signal, claim, &self.setup.flows, caller);
+        answer(ctx, requests::claim_input(claimed, failed, &self.setup.metrics));
+        SpawnedResponse::new(async move { posted.await.unwrap_or(Err(StoreError::Stopped)) })
     }
 }
 

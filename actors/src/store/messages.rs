@@ -24,6 +24,7 @@ use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::flows::runs::{AddNotes, Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
 use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::flows::wake::SignalAndClaim;
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, ReadVersions};
 use meshwork_protocol::store::inspect::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, ReadClock, SampleArrivals, SampleJobs, ScanJobs,
@@ -315,6 +316,7 @@ store_handle! {
     claim: ClaimDue,
     claim_and_report: ClaimAndReport,
     finish_and_claim: FinishAndClaim,
+    signal_and_claim: SignalAndClaim,
     route: Route,
     start: Start,
     unstart: Unstart,

@@ -3,7 +3,7 @@
 //!
 //! The cache holds only data read from the store, never an attempt's own writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use indexmap::{IndexMap, IndexSet};
 
 use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
-use crate::job::ClaimedJob;
+use crate::job::{Claim, ClaimedJob};
 use crate::store::StepRecord;
 use crate::store::flows::resume::{FlowChanges, ResumeFlow};
 use crate::store::flows::runs::StoredFlow;
@@ -20,9 +20,14 @@ use crate::store::flows::runs::StoredFlow;
 /// few hundred long ones.
 pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
 
-/// The minimum number of steps of a cached flow. Shorter flows are cheap to read, and would evict
-/// long ones.
+/// A flow is cached if it has this many steps, or [`CACHED_BYTES_MIN`]. Other flows are cheap to
+/// read, and would evict long ones.
 const CACHED_STEPS_MIN: usize = 8;
+const CACHED_BYTES_MIN: usize = 16 << 10;
+
+/// The number of [early reads](EarlyRead) that are kept. Each is taken as soon as its attempt begins,
+/// so an older one belongs to a start that was undone.
+const EARLY_READS_MAX: usize = 4;
 
 /// An unused flow stays cached for this long, multiplied by its number of steps. Rereading an
 /// evicted flow therefore averages at most two steps per minute, however many steps it has.
@@ -102,6 +107,18 @@ struct CachedFlow {
     last_used: u64,
 }
 
+/// The steps that a [signal](crate::store::flows::wake) has returned for an attempt that has yet to
+/// begin.
+#[derive(Debug)]
+pub struct EarlyRead {
+    /// The attempt.
+    pub claim: Claim,
+    /// The [`ResumeFlow::known`] of the read.
+    pub known: Option<(u32, FencingToken)>,
+    /// The store's response.
+    pub changes: FlowChanges,
+}
+
 /// A node's cache of flows. Beyond [`FLOW_CACHE_BYTES_MAX`], it evicts the least recently used.
 ///
 /// Entries also expire, because a flow can finish on another node without this node noticing.
@@ -111,9 +128,29 @@ pub struct FlowCache {
     by_last_used: BTreeSet<(u64, JobId)>,
     by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
+    early_reads: VecDeque<EarlyRead>,
 }
 
 impl FlowCache {
+    /// Returns the [`ResumeFlow::known`] with which the next attempt of `job` would read its steps.
+    pub fn known(&self, job: JobId) -> Option<(u32, FencingToken)> {
+        self.entries.get(&job)?.known.request(job).known
+    }
+
+    /// Keeps a read until its attempt begins.
+    pub fn add_early_read(&mut self, read: EarlyRead) {
+        self.early_reads.truncate(EARLY_READS_MAX - 1);
+        self.early_reads.push_front(read);
+    }
+
+    /// Removes the early read of an attempt, and returns it if it applies to the snapshot `known`.
+    pub fn take_early_read(&mut self, job: &ClaimedJob, known: &KnownFlow) -> Option<FlowChanges> {
+        let at = self.early_reads.iter().position(|it| it.claim == job.claim())?;
+        let read = self.early_reads.remove(at)?;
+        (!read.changes.is_partial || read.known == known.request(job.spec.id).known)
+            .then_some(read.changes)
+    }
+
     /// Removes and returns the snapshot that an earlier attempt of `job` has read.
     pub fn take(&mut self, job: &ClaimedJob) -> KnownFlow {
         let is_earlier = |it: &CachedFlow| {
@@ -130,7 +167,7 @@ impl FlowCache {
         {
             self.remove(unused);
         }
-        if known.flow.steps.len() < CACHED_STEPS_MIN {
+        if known.flow.steps.len() < CACHED_STEPS_MIN && known.bytes() < CACHED_BYTES_MIN {
             return;
         }
         let last_used = self.by_last_used.last().map_or(0, |(last, _)| last + 1);

@@ -16,6 +16,7 @@ use crate::store::flows::mailbox::ChildKind;
 use crate::store::flows::resume::ResumeFlow;
 use crate::store::flows::runs::{AddNotes, Continue, ReadFlow};
 use crate::store::flows::signals::{PeekSignals, PostSignal, Receiver};
+use crate::store::flows::wake::SignalAndClaim;
 use crate::store::inspect::actors::ReadActors;
 use crate::store::jobs::output::{AppendOutput, ReadOutput};
 use crate::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
@@ -315,6 +316,19 @@ impl Payloads for PostSignal {
         };
         trip.encrypt(PayloadKind::Signal, to, payload);
         start.iter_mut().chain(successor).for_each(|job| trip.encrypt_job(&mut job.spec));
+    }
+}
+
+impl Payloads for SignalAndClaim {
+    fn encrypt(&mut self, trip: &mut RoundTrip) {
+        let Self { signal, claim: _, known: _ } = self;
+        signal.encrypt(trip);
+    }
+
+    fn decrypt(answer: &mut Self::Response, trip: &mut RoundTrip) {
+        answer.claimed.iter_mut().for_each(|claimed| ClaimAndReport::decrypt(claimed, trip));
+        trip.job = answer.started();
+        answer.steps.iter_mut().for_each(|steps| ResumeFlow::decrypt(steps, trip));
     }
 }
 

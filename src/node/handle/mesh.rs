@@ -24,7 +24,7 @@ use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
 use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::CallSingleton;
-use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::messages::{StoreHandle, StoreRecipient};
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::job::JobSpec;
@@ -251,9 +251,10 @@ impl Mesh {
                 }
             })
         });
+        let signal = StoreRecipient::through(wired.enqueuer.deque.clone());
         let backend = Arc::new(NodeBackend {
             store: store.clone(),
-            local: LocalNode { cancel: wired.collector.clone().recipient(), wake },
+            local: LocalNode { cancel: wired.collector.clone().recipient(), signal, wake },
             enqueuer: wired.enqueuer,
             outcomes: wired.collector.clone().recipient(),
             outcomes_within: wired.collector.clone().recipient(),

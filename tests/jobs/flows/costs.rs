@@ -22,6 +22,7 @@ use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::flows::wake::{SignalAndClaim, Signalled};
 use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};
 use meshwork_protocol::time::Instant;
 use meshwork_test_support::stores::spec;
@@ -31,7 +32,7 @@ use super::fixtures::{Flow, HOUR, Handler, Log, Paid, node, note};
 
 #[derive(Debug, Default)]
 struct Counts {
-    wakes: AtomicUsize,
+    reads: AtomicUsize,
     steps_read: AtomicUsize,
     writes: AtomicUsize,
     claiming_steps: AtomicUsize,
@@ -62,8 +63,26 @@ impl actix::Handler<Call<ResumeFlow>> for Meter {
         Box::pin(async move {
             let changes = read.await?;
             counts.steps_read.fetch_add(changes.flow.steps.len(), SeqCst);
-            counts.wakes.fetch_add(1, SeqCst);
+            counts.reads.fetch_add(1, SeqCst);
             Ok(changes)
+        })
+    }
+}
+
+impl actix::Handler<Call<SignalAndClaim>> for Meter {
+    type Result = ResponseFuture<StoreResult<Signalled>>;
+
+    fn handle(
+        &mut self,
+        Call(signal): Call<SignalAndClaim>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let (answer, counts) = (self.0.call(signal), self.1.clone());
+        Box::pin(async move {
+            let answer = answer.await?;
+            let steps = answer.steps.as_ref().map_or(0, |it| it.flow.steps.len());
+            counts.steps_read.fetch_add(steps, SeqCst);
+            Ok(answer)
         })
     }
 }
@@ -73,6 +92,7 @@ struct Rig {
     store: StoreHandle,
     ticket: Ticket<Flow>,
     counts: Arc<Counts>,
+    attempts: &'static AtomicUsize,
     log: Log,
 }
 
@@ -81,10 +101,17 @@ impl Rig {
         let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let counts = Arc::<Counts>::default();
         let meter = Meter(store.clone(), counts.clone()).start();
+        store.signal_and_claim = StoreRecipient::through(meter.clone());
         (store.save_step, store.resume_flow) =
             (StoreRecipient::through(meter.clone()), StoreRecipient::through(meter));
         let log = Log::default();
-        let node = node(&log, flow).store(Store::shared(store.clone()));
+        // A handler has to be `Copy`.
+        let attempts: &AtomicUsize = Box::leak(Box::default());
+        let counted = async move |cx: FlowContext, log: Log| {
+            attempts.fetch_add(1, SeqCst);
+            flow(cx, log).await
+        };
+        let node = node(&log, counted).store(Store::shared(store.clone()));
         let mesh = node
             .poll_interval(Duration::from_millis(10))
             .protocol_period(Duration::from_millis(20))
@@ -92,13 +119,13 @@ impl Rig {
             .await
             .unwrap();
         let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
-        Self { mesh, store, ticket, counts, log }
+        Self { mesh, store, ticket, counts, attempts, log }
     }
 
     async fn suspended_after(&self, wakes: usize) {
         eventually("the flow is suspended", async || {
             let lookup = Lookup { jobs: vec![self.ticket.id()] };
-            self.counts.wakes.load(SeqCst) == wakes
+            self.attempts.load(SeqCst) == wakes + 1
                 && self.store.call(lookup).await.unwrap()[0].state == JobState::Scheduled
         })
         .await;
@@ -129,6 +156,8 @@ async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
         let counts = rig.finish().await;
         assert_eq!(counts.writes.load(SeqCst), 2 * length);
         assert!(counts.steps_read.load(SeqCst) <= 3 * length, "{counts:?}");
+        // A signal returns the steps, unless it arrives during one of the node's polls.
+        assert!(counts.reads.load(SeqCst) < length, "{counts:?}");
     }
 }
 

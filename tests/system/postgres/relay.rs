@@ -238,6 +238,43 @@ async fn client_is_notified_of_each_call_without_watching_it() {
 }
 
 #[test_macros::actix]
+async fn signal_notifies_a_node_only_if_its_sender_has_not_claimed_the_flow() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    #[derive(Serialize, Deserialize)]
+    struct Listen;
+
+    impl Job for Listen {
+        const NAME: &'static str = "listen";
+        type Output = ();
+    }
+
+    let url = SERVER.url(&database(&SERVER));
+    let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
+    let listen = async |Listen, cx: FlowContext| cx.receive::<Secret>("one", HOUR).await.map(drop);
+    let worker = node("worker", &store).job(listen).poll_interval(HOUR).start().await.unwrap();
+    let other = node("other", &store).job(work).poll_interval(HOUR).start().await.unwrap();
+    // Returns whether the signal has notified the worker.
+    let notifies = async |sender: &Mesh| {
+        let flow = worker.enqueue(Listen).await.unwrap();
+        eventually("the flow is suspended", async || {
+            worker.lookup(vec![flow.id()]).await.unwrap()[0].state == JobState::Scheduled
+        })
+        .await;
+        log.lines.borrow_mut().clear();
+        sender.signal(SendSignal::new(&flow, &Secret)).await.unwrap();
+        let outcome = worker.outcome_within(&flow, LIMIT).await.unwrap();
+        assert_eq!(outcome, Some(Outcome::Succeeded(())));
+        log.sql.batch_execute("NOTIFY meshwork, 'the end'").await.unwrap();
+        log.shows("the end").await;
+        log.has("worker 0 0")
+    };
+    assert!(notifies(&other).await, "the sender has a free slot, but not the handler");
+    // A signal comes without a claim if the node has another claim in flight.
+    eventually("a signal resumes the flow by itself", async || !notifies(&worker).await).await;
+}
+
+#[test_macros::actix]
 async fn linked_nodes_send_no_hint_through_the_store() {
     let url = SERVER.url(&database(&SERVER));
     let store = Store::postgres(&url).unwrap();

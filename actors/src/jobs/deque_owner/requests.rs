@@ -3,20 +3,24 @@
 //! Each method sends its request before it returns, so the store receives the requests in the order
 //! of the dispatcher's effects.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::prelude::*;
 use futures_util::FutureExt;
 use meshwork_protocol::dispatch::deque::Input;
 use meshwork_protocol::dispatch::executor::CompletionBatch;
+use meshwork_protocol::flow::cache::{EarlyRead, FlowCache};
 use meshwork_protocol::job::handlers::HandlersDigest;
 use meshwork_protocol::store::fair_queue::joint_tenant;
-use meshwork_protocol::store::jobs::affinity::Route;
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
+use meshwork_protocol::store::flows::wake::{SignalAndClaim, Signalled};
+use meshwork_protocol::store::jobs::affinity::{Claimed, Route};
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
     ClaimDue, HandlersOf, Insert, Leases, NextDue, ReadIdentities, Release, Retake, SaveStep,
     StoreError, StoreResult, Unserved,
 };
+use tokio::sync::oneshot;
 
 use crate::jobs::messages::{Finished, RequestFailed};
 use crate::runtime::clock::Clock;
@@ -36,6 +40,10 @@ pub struct StoreRecipients {
     pub claim: StoreRecipient<ClaimAndReport>,
     /// Records the results of finished attempts, and claims the next jobs in the same request.
     pub finish_and_claim: StoreRecipient<FinishAndClaim>,
+    /// Sends the application's signals.
+    pub signal: StoreRecipient<PostSignal>,
+    /// Sends a signal, and claims the flow that it wakes in the same request.
+    pub signal_and_claim: StoreRecipient<SignalAndClaim>,
     /// Changes the affinity of jobs that have a routing key.
     pub route: StoreRecipient<Route>,
     /// Reports which jobs wait, and when the next one is due.
@@ -63,7 +71,7 @@ impl StoreRecipients {
         failed: &Recipient<RequestFailed>,
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Input> + use<> {
-        let (asked, request) = (Clock.now(), ClaimAndReport(request));
+        let request = ClaimAndReport(request);
         let tenant = after.as_ref().is_none_or(CompletionBatch::may_overtake).then(joint_tenant);
         let claim = match after.map(CompletionBatch::into_request) {
             None => self.claim.call_for(tenant, request).left_future(),
@@ -78,24 +86,36 @@ impl StoreRecipients {
                 claim.right_future()
             }
         };
-        let (failed, metrics) = (failed.clone(), metrics.clone());
-        claim.map(move |answer| {
-            metrics.jobs().claims.observe(Clock.now().saturating_since(asked));
-            if let Some(error) = failure(&answer) {
-                tracing::warn!(
-                    %error,
-                    runbook = "docs/runbook/stores.md#store-fails",
-                    "no jobs could be claimed because the store request failed; will retry",
-                );
+        claim_input(claim, failed, metrics)
+    }
+
+    /// Sends a signal with a claim, and returns the answer to the claim. The answer to the signal
+    /// goes to `caller`, and the steps of a flow that has started go to `flows`.
+    pub(super) fn signal_and_claim(
+        &self,
+        signal: PostSignal,
+        claim: ClaimDue,
+        flows: &Arc<Mutex<FlowCache>>,
+        caller: oneshot::Sender<StoreResult<Posted>>,
+    ) -> impl Future<Output = StoreResult<Claimed>> + use<> {
+        let flows = flows.clone();
+        let known = match signal.to {
+            Receiver::Job { job } => lock(&flows).known(job),
+            Receiver::Holder { .. } => None,
+        };
+        let request = SignalAndClaim { signal, claim: ClaimAndReport(claim), known };
+        self.signal_and_claim.call_for(Some(joint_tenant()), request).map(move |answer| {
+            let Signalled { posted, claimed, steps } = answer.unwrap_or_else(|error| Signalled {
+                posted: Err(error.clone()),
+                claimed: Err(error),
+                steps: None,
+            });
+            if let Some((job, changes)) = claimed.iter().flat_map(|it| &it.jobs).next().zip(steps) {
+                lock(&flows).add_early_read(EarlyRead { claim: job.claim(), known, changes });
             }
-            match &answer {
-                Ok(claimed) => {
-                    metrics.prefetch_count.add(usize::from(!claimed.jobs.is_empty()));
-                    metrics.prefetch_jobs.add(claimed.jobs.len());
-                }
-                Err(_) => failed.do_send(RequestFailed),
-            }
-            Input::Claimed(answer.ok())
+            // The caller may have given up.
+            let _ = caller.send(posted);
+            claimed
         })
     }
 
@@ -143,6 +163,37 @@ impl StoreRecipients {
             Input::Handlers(digest, answer.ok().flatten())
         })
     }
+}
+
+/// Records the answer to a claim that was just sent, and turns it into the dispatcher's input.
+pub(super) fn claim_input<F: Future<Output = StoreResult<Claimed>>>(
+    claim: F,
+    failed: &Recipient<RequestFailed>,
+    metrics: &Arc<Metrics>,
+) -> impl Future<Output = Input> + use<F> {
+    let (asked, failed, metrics) = (Clock.now(), failed.clone(), metrics.clone());
+    claim.map(move |answer| {
+        metrics.jobs().claims.observe(Clock.now().saturating_since(asked));
+        if let Some(error) = failure(&answer) {
+            tracing::warn!(
+                %error,
+                runbook = "docs/runbook/stores.md#store-fails",
+                "no jobs could be claimed because the store request failed; will retry",
+            );
+        }
+        match &answer {
+            Ok(claimed) => {
+                metrics.prefetch_count.add(usize::from(!claimed.jobs.is_empty()));
+                metrics.prefetch_jobs.add(claimed.jobs.len());
+            }
+            Err(_) => failed.do_send(RequestFailed),
+        }
+        Input::Claimed(answer.ok())
+    })
+}
+
+fn lock(flows: &Mutex<FlowCache>) -> MutexGuard<'_, FlowCache> {
+    flows.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns a request's error for the caller to log, unless `log_if_gone` has already handled it.

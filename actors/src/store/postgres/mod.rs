@@ -69,6 +69,7 @@ use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::flows::runs::{AddNotes, Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
 use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::flows::wake::SignalAndClaim;
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, ReadVersions};
 use meshwork_protocol::store::inspect::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, ReadClock, SampleArrivals, SampleJobs, ScanJobs,
@@ -385,6 +386,12 @@ impl PgOperation for AppendOutput {
 impl PgOperation for PostSignal {
     fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
         flows::signals::send_signal(queues, asked);
+    }
+}
+
+impl PgOperation for SignalAndClaim {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
+        flows::wake::signal_and_claim(queues, asked);
     }
 }
 

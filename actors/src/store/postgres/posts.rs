@@ -204,6 +204,11 @@ fn changes(row: Option<FlowRow>) -> FlowChanges {
     FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
 }
 
+/// Parses the result of `meshwork.read_flow`.
+pub(super) fn read_changes(json: &str) -> StoreResult<FlowChanges> {
+    read_reply(json).map(changes)
+}
+
 impl From<PendingRequest<ReadFlow>> for Post {
     fn from(asked: PendingRequest<ReadFlow>) -> Self {
         let json = flow_query(&ResumeFlow { job: asked.request.job, known: None });
@@ -235,7 +240,7 @@ pub(super) struct SignalRow<'a> {
     #[serde(flatten)]
     signal: &'a PostSignal,
     /// The JSON text of [`AddedJobs`].
-    successor: Option<String>,
+    pub(super) successor: Option<String>,
 }
 
 impl<'a> SignalRow<'a> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::store::batch::Precedence;
+use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::jobs::insert::insert_units;
 use meshwork_protocol::store::jobs::output::AppendOutput;
 use meshwork_protocol::store::{Insert, StoreError};
@@ -35,6 +36,8 @@ const BATCH_DELAY: Duration = Duration::from_micros(100);
 /// A request in a queue.
 pub(super) enum WorkItem {
     Change(ExchangeRequest),
+    /// A signal and its claim, which get an exchange of their own.
+    Signal(Vec<ExchangeRequest>),
     /// An insert that may be blocked by a user's transaction, and therefore gets an exchange of its
     /// own.
     Probe(InsertProbe),
@@ -47,6 +50,7 @@ impl QueuedRequest for WorkItem {
     fn fail(self, error: StoreError) {
         match self {
             Self::Change(change) => change.fail(error),
+            Self::Signal(parts) => parts.into_iter().for_each(|part| part.fail(error.clone())),
             Self::Probe(probe) => probe.asked.answer(Err(error)),
             Self::Post(post) => (post.answer)(Err(error)),
             Self::Output(asked) => asked.answer(Err(error)),
@@ -80,6 +84,20 @@ impl RequestQueues {
             post.account.clone(),
             post.units(),
             WorkItem::Post(post),
+        );
+    }
+
+    pub(super) fn signal(
+        &self,
+        account: Option<Account>,
+        units: usize,
+        parts: Vec<ExchangeRequest>,
+    ) {
+        self.of(ConnectionRole::Jobs).push(
+            Precedence::Write,
+            account,
+            units,
+            WorkItem::Signal(parts),
         );
     }
 
@@ -209,6 +227,10 @@ impl ConnectionWorker {
         for work in batch {
             match work {
                 WorkItem::Post(post) => posts.push(post),
+                WorkItem::Signal(parts) => {
+                    send_posts(&mut self.session, take(&mut posts), self.role.lock_wait()).await;
+                    self.exchange(parts).await;
+                }
                 WorkItem::Output(asked) => output.push(asked),
                 work => rest.push(work),
             }
@@ -217,7 +239,9 @@ impl ConnectionWorker {
         send_output(&mut self.session, output).await;
         for work in rest {
             match work {
-                WorkItem::Post(_) | WorkItem::Output(_) => unreachable!("these have been sent"),
+                WorkItem::Post(_) | WorkItem::Signal(_) | WorkItem::Output(_) => {
+                    unreachable!("these have been sent")
+                }
                 WorkItem::Change(change) if change.fits(&together) => together.push(change),
                 WorkItem::Change(change) => {
                     self.exchange(replace(&mut together, vec![change])).await;

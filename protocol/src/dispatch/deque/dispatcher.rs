@@ -8,6 +8,7 @@
 //! | `inserts.rs` | whether a new job is inserted as unclaimed, claimed or started |
 //! | `claims.rs` | the size and the conditions of a claim; `polling.rs` has the timing |
 //! | `refills.rs` | which jobs are claimed or released for a closed gate |
+//! | `signals.rs` | whether a signal that this node sends comes with a claim |
 //! | `starts.rs` | when a job goes to the executor |
 //! | `chunks.rs` | when a batch handler's chunk goes to the executor |
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
@@ -26,6 +27,7 @@ mod inserts;
 mod interleavings;
 mod refills;
 mod releases;
+mod signals;
 mod starts;
 mod steals;
 #[cfg(test)]
@@ -140,6 +142,8 @@ enum ClaimPurpose {
     /// Reuses the scarce permits that finished jobs of this priority have freed.
     Successors(i16),
     Refill(Refill),
+    /// Shares its commit with a signal, to take the flow that the signal wakes.
+    Signal,
 }
 
 impl ClaimPurpose {

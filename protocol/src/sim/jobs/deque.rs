@@ -31,6 +31,11 @@ impl Jobs {
                 self.report_failure(NodePart::Deque, &answer);
                 self.dispatcher.handle(now, Input::Claimed(answer.ok()));
             }
+            ToDeque::Signalled => {
+                if let Some(request) = self.dispatcher.claim_with_signal(now) {
+                    self.ask(SimStoreCall::Claim(request));
+                }
+            }
             ToDeque::AcquirePermits => {
                 let permits = self.dispatcher.acquire_to_steal(now);
                 self.post(NodePart::Deque, Message::Stealer(ToStealer::FindWork(permits)));

@@ -128,6 +128,8 @@ pub enum ToDeque {
     Input(deque::Input),
     /// The store's response to a claim.
     Claimed(StoreResult<Claimed>),
+    /// The application has sent a signal through this node.
+    Signalled,
     /// The stealer requests deque space.
     AcquirePermits,
     /// A steal request from a thief.

@@ -18,6 +18,7 @@ use crate::sim::jobs::{
 };
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
+use crate::store::flows::signals::{PostSignal, Posted};
 use crate::store::{Cancel, Insert, JobUpdate, NewJob, RetryJobs, StepRecord, UpdateJobs};
 use crate::wire::nudge::Nudge;
 
@@ -136,6 +137,13 @@ impl World {
             awaited: None,
         };
         self.with_jobs_mut().clients.wanted.insert(job, wanted);
+    }
+
+    /// Sends a signal through `host`. The claim that comes with it is a separate request here, so
+    /// anything can happen between the two.
+    pub fn signal(&mut self, host: HostIx, signal: &PostSignal) -> Posted {
+        self.post_to_part(host, NodePart::Outside, Message::Deque(ToDeque::Signalled));
+        self.ask(signal)
     }
 
     /// Makes a job's client request its cancellation.

@@ -8,3 +8,4 @@ pub mod runs;
 pub mod signals;
 pub mod steps;
 pub mod successors;
+pub mod wake;

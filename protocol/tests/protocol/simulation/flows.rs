@@ -37,7 +37,7 @@ fn flows_under_faults_succeed_or_are_undone_without_losing_or_repeating_a_signal
                 (10, Some(job)) => world.cancel(job),
                 (..=25, Some(job)) => {
                     let id = rng.u8(..4).to_string();
-                    if world.ask(&go(job, &id)) == Posted::Stored(job) {
+                    if world.signal(host, &go(job, &id)) == Posted::Stored(job) {
                         sent.entry(job).or_default().insert(id);
                     }
                 }

@@ -18,6 +18,7 @@ use super::json::{
     ClaimRow, JobRow, RareParameters, Reassigned, Released, TakenClaim, Undo, debounced, demands,
     relate, to_json,
 };
+use super::signal::SignalPart;
 use crate::store::postgres::database::PgDatabase;
 use crate::store::postgres::notices::NoticeListener;
 use crate::store::postgres::query::{Query, query};
@@ -43,6 +44,7 @@ pub(super) struct ExchangeCall<'a> {
     starts: ClaimColumns,
     ends: CompletionColumns<'a>,
     claim: Option<String>,
+    pub(super) signal: Option<&'a SignalPart>,
 }
 
 #[derive(Default)]
@@ -113,7 +115,7 @@ impl<'a> ExchangeCall<'a> {
         lock_wait: Duration,
         has_tidied: bool,
     ) -> Self {
-        let (mut jobs, mut rows, mut claim) = (Vec::new(), Vec::new(), None);
+        let (mut jobs, mut rows, mut claim, mut signal) = (Vec::new(), Vec::new(), None, None);
         let (mut rare, mut starts, mut ends) =
             (RareParameters::default(), ClaimColumns::default(), CompletionColumns::default());
         let mut rounds = HashMap::<JobId, usize>::new();
@@ -144,6 +146,7 @@ impl<'a> ExchangeCall<'a> {
                     rows.extend(insert.jobs.iter().map(row));
                 }
                 ExchangeRequest::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
+                ExchangeRequest::Signal(asked) => signal = Some(&asked.request),
                 ExchangeRequest::Start(asked) => {
                     asked.request.claims.iter().for_each(|it| starts.push(it));
                 }
@@ -194,7 +197,9 @@ impl<'a> ExchangeCall<'a> {
             claim.patience_ms = claim.patience_ms.filter(|_| is_in_window);
             claim.has_tidied = has_tidied;
             claim.follow(&state.planner);
-            claim.searches_below_floors |= std::mem::take(&mut state.has_advanced);
+            // A claim that follows a signal may be skipped.
+            claim.searches_below_floors |=
+                signal.is_none() && std::mem::take(&mut state.has_advanced);
         }
         drop(state);
         let is_plain = |it: &ExchangeRequest| matches!(it, ExchangeRequest::Insert(asked) if asked.request.is_plain());
@@ -213,6 +218,7 @@ impl<'a> ExchangeCall<'a> {
             starts,
             ends,
             claim: claim.as_ref().map(to_json),
+            signal,
         }
     }
 
@@ -233,7 +239,7 @@ impl<'a> ExchangeCall<'a> {
             Some(values).filter(|values| !values.is_empty())
         }
         let Self { owner, starts, ends, .. } = self;
-        query!(
+        let exchange = query!(
             EXCHANGE,
             database.epoch(),
             owner.map(|owner| owner.node.as_str()),
@@ -259,6 +265,10 @@ impl<'a> ExchangeCall<'a> {
             self.start_stamp + starts.ids.len() as i64,
             self.claim.as_deref(),
             self.claim.as_ref().and_then(|_| database.claim_memo()),
-        )
+        );
+        match self.signal {
+            Some(signal) => signal.around(exchange),
+            None => exchange,
+        }
     }
 }

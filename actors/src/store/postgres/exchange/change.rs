@@ -5,6 +5,7 @@ use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
 };
 
+use super::signal::SignalPart;
 use crate::store::postgres::request_queue::{PendingRequest, QueuedRequest};
 
 /// A request that inserts, claims or changes jobs.
@@ -18,6 +19,8 @@ pub(in super::super) enum ExchangeRequest {
     Retake(PendingRequest<Retake>),
     Release(PendingRequest<Release>),
     Readopt(PendingRequest<Readopt>),
+    /// Shares its exchange only with the claim that depends on it.
+    Signal(PendingRequest<SignalPart>),
 }
 
 impl ExchangeRequest {
@@ -29,7 +32,7 @@ impl ExchangeRequest {
             Self::ClaimDue(asked) => Some(&asked.request.0.owner),
             Self::Start(asked) => Some(&asked.request.owner),
             Self::Unstart(asked) => Some(&asked.request.owner),
-            Self::Finish(_) => None,
+            Self::Finish(_) | Self::Signal(_) => None,
             Self::Transfer(asked) => Some(&asked.request.to),
             Self::Retake(asked) => Some(&asked.request.owner),
             Self::Release(asked) => Some(&asked.request.owner),
@@ -59,6 +62,7 @@ impl QueuedRequest for ExchangeRequest {
             Self::Retake(asked) => asked.answer(Err(error)),
             Self::Release(asked) => asked.answer(Err(error)),
             Self::Readopt(asked) => asked.answer(Err(error)),
+            Self::Signal(asked) => asked.answer(Err(error)),
         }
     }
 }

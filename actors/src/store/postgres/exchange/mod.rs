@@ -11,6 +11,7 @@ mod call;
 mod change;
 mod json;
 mod reply;
+mod signal;
 mod solo;
 
 use std::collections::VecDeque;
@@ -24,6 +25,7 @@ use self::call::ExchangeCall;
 pub(super) use self::change::ExchangeRequest;
 pub(super) use self::json::{AddedJobs, JobRow, job_json, to_json};
 use self::reply::ExchangeReply;
+pub(super) use self::signal::{SignalPart, SignalReply};
 use super::connection::PgConnection;
 use super::maintenance::{set_aside, tidy};
 use super::request_queue::{PendingRequest, QueuedRequest};
@@ -108,7 +110,10 @@ async fn send(
             return Ok(reply);
         }
         let row = conn.call(call.query(&conn.database, is_repeat)).await?;
-        Ok(ExchangeReply::new(&row, call.owner)?)
+        Ok(match call.signal {
+            Some(_) => ExchangeReply::with_signal(&row, call.owner)?,
+            None => ExchangeReply::new(&row, call.owner)?,
+        })
     };
     let reply = session.run(&mut tries, attempt).await;
     let doubts = &mut session.database.state().stamps_in_doubt;

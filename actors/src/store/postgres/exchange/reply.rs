@@ -20,6 +20,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::change::{ExchangeRequest, needs_lease};
+use super::signal::SignalReply;
 use crate::store::postgres::database::DatabaseState;
 use crate::store::postgres::jobs::affinity;
 use crate::store::postgres::notices;
@@ -56,6 +57,9 @@ pub(super) struct ExchangeReply {
     now_ms: u64,
     /// Whether the claim has found so many dead index entries that it keeps floors.
     pub(super) has_floors: Option<bool>,
+    signal: SignalReply,
+    /// Whether the signal has made the claim unnecessary.
+    skips_claim: bool,
 }
 
 /// The positions of the claims that the exchange changed, with a cursor that consumes them in
@@ -109,6 +113,14 @@ impl ExchangeReply {
             mail: mail(hints),
             ..Self::default()
         }
+    }
+
+    /// Decodes the reply to an exchange that follows a signal.
+    pub(super) fn with_signal(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
+        let signal = SignalReply { posted: row.try_get("posted")?, steps: row.try_get("steps")? };
+        let skips_claim = row.try_get::<_, Option<bool>>("is_live")?.is_none();
+        let rest = if skips_claim { Self::default() } else { Self::new(row, owner)? };
+        Ok(Self { signal, skips_claim, ..rest })
     }
 
     pub(super) fn new(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
@@ -177,6 +189,8 @@ impl ExchangeReply {
             memory: row.try_get("next_memory")?,
             now_ms: unsigned(row.try_get("steady_ms")?)?,
             has_floors: row.try_get("has_floors")?,
+            signal: SignalReply::default(),
+            skips_claim: false,
         })
     }
 
@@ -215,6 +229,12 @@ impl ExchangeReply {
                     let job = job.filter(|it| !it.is_timer()).map(|it| it.id);
                     note(job.map(|job| Claim { job, token: FencingToken(0) }), Reached::Stored);
                     asked.answer(Ok(inserted));
+                }
+                ExchangeRequest::Signal(asked) => {
+                    asked.answer(Ok(std::mem::take(&mut self.signal)))
+                }
+                ExchangeRequest::ClaimDue(asked) if self.skips_claim => {
+                    asked.answer(Ok(Claimed::default()))
                 }
                 claim @ ExchangeRequest::ClaimDue(_) if self.is_untidy => again = Some(claim),
                 ExchangeRequest::ClaimDue(asked) => {

@@ -7,3 +7,4 @@ pub(super) mod mailbox;
 pub(super) mod resume;
 pub(super) mod runs;
 pub(super) mod signals;
+pub(super) mod wake;

@@ -85,7 +85,8 @@ pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<Post
     });
 }
 
-async fn start(
+/// Inserts `job` as the receiver of a signal that has found none.
+pub(super) async fn start(
     queues: &RequestQueues,
     asked: &PendingRequest<PostSignal>,
     job: NewJob,

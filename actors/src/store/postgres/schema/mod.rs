@@ -73,6 +73,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/jobs/failures.sql"),
         include_str!("functions/flows/compensation.sql"),
         include_str!("functions/flows/runs.sql"),
+        include_str!("functions/flows/wake.sql"),
         include_str!("functions/jobs/serial_chunks.sql"),
         include_str!("functions/actors/timers.sql"),
         include_str!("functions/actors/turns/open.sql"),

@@ -1,6 +1,7 @@
 //! Sizes and sends the node's claims, and processes the replies.
 //!
-//! One claim is in flight at a time. It is a refill (`refills.rs`), or has one of these causes:
+//! One claim is in flight at a time. It is a refill (`refills.rs`), comes with a signal
+//! (`signals.rs`), or has one of these causes:
 //!
 //! - **The deque is low.** If the last claim returned fewer jobs than requested, the store is
 //!   nearly empty, so the next one takes only this node's share. Otherwise the next one is sized by
@@ -226,16 +227,33 @@ impl Dispatcher {
         &mut self,
         now: Instant,
         trigger: ClaimTrigger,
-        (max, starts): (usize, usize),
+        size: (usize, usize),
         purpose: ClaimPurpose,
     ) {
-        let (mut except, opened, need) = if let ClaimPurpose::Refill(refill) = &purpose {
-            let mut except = self.deque.gates().weights();
-            except.tenants.extend(refill.skipped.iter().cloned());
-            (except, &refill.gates[..], max)
-        } else {
-            self.claim_loop.poller.begin_claim();
-            (self.deque.begin_claim(), &[][..], self.need(trigger.priority))
+        let request = self.begin_claim(now, trigger, size, purpose);
+        let after = self.handover.take().map(|(completions, _)| completions);
+        self.effects.push_back(Effect::Claim { request, after });
+    }
+
+    /// Records a claim as in flight, and returns its request.
+    pub(super) fn begin_claim(
+        &mut self,
+        now: Instant,
+        trigger: ClaimTrigger,
+        (max, starts): (usize, usize),
+        purpose: ClaimPurpose,
+    ) -> ClaimDue {
+        let (mut except, opened, need) = match &purpose {
+            ClaimPurpose::Refill(refill) => {
+                let mut except = self.deque.gates().weights();
+                except.tenants.extend(refill.skipped.iter().cloned());
+                (except, &refill.gates[..], max)
+            }
+            ClaimPurpose::Signal => (self.deque.gates().weights(), &[][..], max),
+            ClaimPurpose::Work | ClaimPurpose::Successors(_) => {
+                self.claim_loop.poller.begin_claim();
+                (self.deque.begin_claim(), &[][..], self.need(trigger.priority))
+            }
         };
         let freed = purpose.freed();
         for (jobs, _) in self.exclusions_except(opened) {
@@ -271,9 +289,7 @@ impl Dispatcher {
             has_completions: self.handover.is_some(),
             goes_first: start == 0 && self.outranks(freed),
         });
-        let request = ClaimDue { owner, max, start, except: Arc::new(except) };
-        let after = self.handover.take().map(|(completions, _)| completions);
-        self.effects.push_back(Effect::Claim { request, after });
+        ClaimDue { owner, max, start, except: Arc::new(except) }
     }
 
     /// Returns the pending completions for the executor to record, because no claim will carry
@@ -302,12 +318,20 @@ impl Dispatcher {
         }
         let Some(Claimed { jobs, left, rivals }) = answer else {
             // The claim failed. Remember the priority of the job that triggered the claim, so that
-            // the retry makes room for that job even in a full deque.
-            if claim.sent.trigger.priority.is_some() {
+            // the retry makes room for that job even in a full deque. A signal may have woken a flow.
+            if claim.sent.trigger.priority.is_some()
+                || matches!(claim.purpose, ClaimPurpose::Signal)
+            {
                 self.claim_loop.poller.changed(claim.sent.trigger.priority);
             }
             return self.claim_loop.poller.failed(now);
         };
+        if let ClaimPurpose::Signal = claim.purpose {
+            // The claim may have been skipped, so it does not show what the store has. If the flow is
+            // not among its jobs, the store has notified a node.
+            self.claim_loop.permits.claimed(now, &jobs);
+            return self.receive(now, jobs, false);
+        }
         let (got, leaves_jobs) = (jobs.len(), self.exclusions.leaves_jobs());
         let (is_full, freed) = (got >= claim.max || is_heavy(&jobs), claim.purpose.freed());
         if let ClaimPurpose::Refill(refill) = &claim.purpose {

@@ -1,14 +1,16 @@
 //! Signals, waits, children and compensations.
 
 use std::assert_matches;
+use std::sync::Arc;
 
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::metadata::Metadata;
-use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
+use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Terms};
 use meshwork_protocol::store::flows::mailbox::LISTED_MAIL_MAX;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailRecord, ReadMailbox};
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
+use meshwork_protocol::store::flows::wake::SignalAndClaim;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 
@@ -51,6 +53,37 @@ pub(super) async fn signal_wakes_its_flow_whether_it_arrives_before_or_after_the
     send(&t, "b", 3).await;
     assert_eq!(run(&t, &a).await, [id(1)]);
     assert_eq!(pending(&t).await, ["signal a 1", "signal a 2", "signal b 3"]);
+}
+
+pub(super) async fn signal_with_a_claim_starts_its_flow_only_if_that_is_next(t: Subject) {
+    let a = running(&t).await;
+    // Returns the claimed jobs, and the names of the returned steps.
+    let send = async |name, n| {
+        let claim =
+            ClaimAndReport(ClaimDue { owner: a.clone(), max: 1, start: 1, except: Arc::default() });
+        let request = SignalAndClaim { signal: signal(1, name, n), claim, known: None };
+        let it = ask(&t.store, request).await.unwrap();
+        assert_eq!(it.posted, Ok(Posted::Stored(id(1))));
+        let claims: Vec<_> = it.claimed.unwrap().jobs.iter().map(ClaimedJob::claim).collect();
+        let steps = it.steps.iter().flat_map(|it| &it.flow.steps).map(|it| &*it.name);
+        (claims, steps.collect::<Vec<_>>().join(" "))
+    };
+    poll(&t, claim(1, 1), "first", &["signal a"], None).await;
+    snooze(&t, claim(1, 1)).await;
+    assert_eq!(send("other", 1).await, (vec![], String::new()), "the flow stays suspended");
+    assert_eq!(send("a", 2).await, (vec![claim(1, 2)], "first".into()));
+    assert_eq!(
+        poll(&t, claim(1, 2), "first", &["signal a"], None).await,
+        answered("signal a", "2")
+    );
+
+    insert(&t.store, &a, vec![unclaimed(spec(2), "a")]).await;
+    t.clock.advance(MS);
+    assert_eq!(send("other", 3).await, (vec![], String::new()), "a running flow needs no claim");
+    poll(&t, claim(1, 2), "second", &["signal a"], None).await;
+    snooze(&t, claim(1, 2)).await;
+    assert_eq!(send("a", 4).await, (vec![claim(2, 1)], String::new()), "the older job is next");
+    assert_eq!(run(&t, &a).await, [id(1)]);
 }
 
 pub(super) async fn wait_for_several_signals_consumes_only_the_earliest_one(t: Subject) {

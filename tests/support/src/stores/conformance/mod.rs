@@ -292,6 +292,7 @@ cases! {
     mailbox {
         signals_sent_before_the_flow_waits_are_delivered_in_order_without_duplicates,
         signal_wakes_its_flow_whether_it_arrives_before_or_after_the_flow_suspends,
+        signal_with_a_claim_starts_its_flow_only_if_that_is_next,
         wait_for_several_signals_consumes_only_the_earliest_one,
         signal_is_refused_if_the_job_is_unknown_or_finished_or_its_mailbox_is_full,
         parent_wakes_after_its_last_child_finishes,

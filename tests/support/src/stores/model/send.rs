@@ -17,6 +17,7 @@ use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::ReadEvents;
 use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::flows::signals::PeekSignals;
+use meshwork_protocol::store::flows::wake::SignalAndClaim;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::affinity::ReservedRange;
 use meshwork_protocol::store::jobs::output::{
@@ -117,6 +118,11 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
             Some(job) => changes_flow!(job.spec.id, m.clone()),
             None => gives_nothing!(m),
         },
+        Step::SignalAndClaim(signal, due) => {
+            let m = SignalAndClaim { signal, claim: ClaimAndReport(due.clone()), known: None };
+            let expected = pair.compare_by(m, |it| (it.posted, it.claimed.map(|it| it.jobs)));
+            given(expected.await.unwrap().1.iter().flatten().map(ClaimedJob::claim), &due.owner)
+        }
         Step::SerialChunks(max) => {
             for running in
                 ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap().running

@@ -80,6 +80,9 @@ pub(super) async fn run_sequence(
                 take(pair, Step::Finish(finish), parking).await;
                 claim_alike(&model, &subject, m, has_costs).await
             }
+            Step::SignalAndClaim(signal, _) if parking == Parking::Own => {
+                Some(take(pair, Step::Signal(signal), parking).await)
+            }
             Step::Insert(mut m) if parking == Parking::Own => {
                 // Insert jobs with a limit key unclaimed. Whether an insert may claim them depends
                 // on which jobs are parked, and that differs between the stores.

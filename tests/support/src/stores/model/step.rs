@@ -31,6 +31,7 @@ pub(super) enum Step {
     FinishAndClaim(Finish, ClaimDue),
     Save(SaveStep),
     Signal(PostSignal),
+    SignalAndClaim(PostSignal, ClaimDue),
     Continue(Continue),
     Rewind(Rewind),
     AddNotes(AddNotes),

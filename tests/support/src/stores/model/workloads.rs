@@ -279,7 +279,10 @@ pub(super) fn flow_step() -> impl Strategy<Value = Step> {
         }),
         4 => Just(Step::Claim(ClaimDue { owner: a(), max: 3, start: 3, except: Arc::default() })),
         2 => (1_u64..5).prop_map(Step::Wait),
-        3 => (few(), select(vec!["a", "b"]), 0_u64..3).prop_map(|(job, name, n)| Step::Signal(signal(job, name, n))),
+        3 => (few(), select(vec!["a", "b"]), 0_u64..3, 0_usize..4).prop_map(move |(job, name, n, start)| match start {
+            0 | 1 => Step::SignalAndClaim(signal(job, name, n), ClaimDue { owner: a(), max: 1, start, except: Arc::default() }),
+            _ => Step::Signal(signal(job, name, n)),
+        }),
         5 => (few(), 0..4, sources, proptest::option::of(0_u64..9), select(vec![None, Some(0), Some(999), Some(999)])).prop_map(
             |(n, name, sources, ms, room)| {
                 let sources = sources.into_iter().map(|it| MailSource(it.into())).collect();

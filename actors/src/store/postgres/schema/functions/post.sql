@@ -52,8 +52,7 @@ BEGIN
                 sent := meshwork.start_receiver(me, it);
                 unsettled := unsettled || sent.followed;
             END IF;
-            responses := responses || CASE WHEN sent.outcome IN ('unknown', 'busy') THEN to_json(sent.outcome)
-                ELSE json_build_object(sent.outcome, sent.job) END::text;
+            responses := responses || meshwork.posted(sent.outcome, sent.job);
             IF sent.outcome = 'stored' THEN
                 receivers := receivers || sent.job;
                 sources := sources || ({SIGNAL_PREFIX} || it.signal);

@@ -297,3 +297,33 @@ fn store_notice_that_is_meant_for_a_peer_is_forwarded_as_a_nudge() {
     assert_eq!(input(&mut it, 1, notice("worker-2")), ["nudge worker-2"]);
     assert_eq!(input(&mut it, 1, notice("worker-1")), ["claim 16"]);
 }
+
+#[test]
+fn signal_comes_with_a_claim_only_on_an_idle_node_and_does_not_delay_its_polls() {
+    let size = |it: &mut Dispatcher| it.claim_with_signal(at_ms(5)).map(|it| (it.max, it.start));
+    let mut it = drained();
+    assert_eq!(size(&mut it), None, "the node has no slot");
+    set_pace(&mut it, ExecutorPace { slots: 1, ..ExecutorPace::default() });
+    requests(&mut it, 0);
+    let poll_ms = next_ms(&it);
+
+    assert_eq!(size(&mut it), Some((1, 1)));
+    assert_eq!(size(&mut it), None, "one claim is in flight at a time");
+    assert_eq!((found(&mut it, 6, 0), next_ms(&it)), (vec![], poll_ms));
+
+    assert_eq!(size(&mut it), Some((1, 1)));
+    found(&mut it, 7, 1);
+    assert_eq!(it.counters.local_pops, 1);
+    assert_eq!(size(&mut it), None, "the flow has the only slot");
+}
+
+#[test]
+fn failed_claim_of_a_signal_is_followed_by_an_ordinary_one() {
+    let mut it = drained();
+    set_pace(&mut it, ExecutorPace { slots: 1, ..ExecutorPace::default() });
+    requests(&mut it, 0);
+    assert!(it.claim_with_signal(at_ms(5)).is_some());
+    input(&mut it, 6, Input::Claimed(None));
+    assert_eq!(next_ms(&it), 256);
+    assert_eq!(wait(&mut it, 256), ["claim 16"]);
+}

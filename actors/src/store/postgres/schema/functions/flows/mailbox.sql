@@ -136,7 +136,7 @@ BEGIN
 END $$;
 
 -- Makes a suspended job due if one of its waits has a ready source, unless it is halted. Its row is locked. With
--- `of_source`, only the waits for that source are tested.
+-- `of_source`, only the waits for that source are tested. A node is notified, unless `signal_before_claim` has put that off.
 CREATE OR REPLACE FUNCTION meshwork.wake(of_job uuid, of_token bigint, of_source text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     now_ms bigint := meshwork.steady_ms(meshwork.unix_ms());
@@ -153,7 +153,8 @@ BEGIN
     END IF;
     IF FOUND THEN
         UPDATE ONLY meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms AND ({IS_HALTED(s, now_ms)}) IS NOT TRUE
-        RETURNING meshwork.nudge_node(s.affinity, s.handler, s.priority, 0) INTO is_nudged;
+        RETURNING CASE WHEN current_setting('meshwork.claims_woken', true) IS DISTINCT FROM 'on'
+            THEN meshwork.nudge_node(s.affinity, s.handler, s.priority, 0) END INTO is_nudged;
     END IF;
 END $$;
 

@@ -63,6 +63,11 @@ BEGIN
     END IF;
 END $$;
 
+-- Returns the JSON form of `Posted`. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.posted(outcome text, job uuid) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN outcome IN ('unknown', 'busy') THEN to_json(outcome) ELSE json_build_object(outcome, job) END::text
+$$;
+
 -- Inserts the job of a signal that has found no holder, and posts the signal again. The unique index makes concurrent
 -- callers wait for the first one. `followed` has to be settled.
 CREATE OR REPLACE FUNCTION meshwork.start_receiver(me meshwork.caller, it record, OUT job uuid, OUT outcome text, OUT followed uuid[])
