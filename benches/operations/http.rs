@@ -20,11 +20,11 @@ pub(crate) async fn send(to: SocketAddr, request: &str, body: &str) -> TcpStream
     stream
 }
 
-/// Returns the body of the response, which must have status 200.
+/// Returns the body of the response, which must report a success.
 pub(crate) async fn text(to: SocketAddr, request: &str, body: &str) -> String {
     let mut response = String::new();
     send(to, request, body).await.read_to_string(&mut response).await.expect("a response");
-    assert!(response.starts_with("HTTP/1.1 200"), "{request}: {response}");
+    assert!(response.starts_with("HTTP/1.1 20"), "{request}: {response}");
     response.split_once("\r\n\r\n").expect("a body").1.to_owned()
 }
 
