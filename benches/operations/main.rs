@@ -2,8 +2,10 @@
 //! much a bulk action delays other jobs.
 //!
 //! Run with `cargo bench --bench operations [-- NAME.. --quick --json]`. The names choose stores
-//! (`sqlite`, `postgres`), sizes (`1m`, `20m`) and parts (`reads`, `bulk`, `viewers`, `pages`); the default
-//! is all of each. `pages` has a store of its own, with 1,000,000 actors and as many waiting flows.
+//! (`sqlite`, `postgres`), sizes (`1m`, `20m`) and parts (`reads`, `runs`, `bulk`, `viewers`, `pages`); the
+//! default is all of each. `runs` is a tenant's page of jobs. `pages` has a store of its own, with 1,000,000
+//! actors and as many waiting flows.
+//!
 //! `--quick` shrinks the run to a smoke test. A full run needs 15 GB of disk space.
 
 mod bulk;
@@ -27,7 +29,8 @@ type Create = fn() -> Database;
 const STORES: [(&str, Create); 2] =
     [("sqlite", Database::sqlite), ("postgres", Database::postgres)];
 const SIZES: [(&str, u64); 2] = [("1m", 1_000_000), ("20m", 20_000_000)];
-const PARTS: [(&str, ()); 4] = [("reads", ()), ("bulk", ()), ("viewers", ()), ("pages", ())];
+const PARTS: [(&str, ()); 5] =
+    [("reads", ()), ("runs", ()), ("bulk", ()), ("viewers", ()), ("pages", ())];
 
 /// The figures for one size of one store.
 #[derive(Default, Serialize)]
@@ -35,6 +38,7 @@ struct Figures {
     store: &'static str,
     jobs: u64,
     reads: Vec<reads::Read>,
+    runs: Vec<reads::Read>,
     bulk: Vec<bulk::Action>,
     viewers: Option<viewers::Cost>,
     pages: Vec<reads::Read>,
@@ -64,6 +68,7 @@ fn measure(
             for &part in parts {
                 match part {
                     "reads" => figures.reads = reads::run(&database).await,
+                    "runs" => figures.runs = reads::run_tenant_pages(&database).await,
                     "bulk" => figures.bulk = bulk::run(&database, bulk_jobs).await,
                     _ => figures.viewers = Some(viewers::run(&database, is_quick).await),
                 }

@@ -17,12 +17,15 @@ const REQUESTS: &[&str] = &[
     "jobs?status=dead&tenant=tenant-42",
     "jobs?status=dead&error=status%20502",
     "jobs?status=dead&queue=imports",
-    "jobs?tenant=large&top_level=true&newest_first=true&limit=20",
-    "jobs?tenant=rare&top_level=true&newest_first=true&limit=20",
-    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=dead",
     "jobs?arguments=no-such-customer",
     "jobs/count?status=due&queue=exports",
     "jobs/groups",
+];
+/// A customer's page of runs.
+const RUNS: &[&str] = &[
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20",
+    "jobs?tenant=rare&top_level=true&newest_first=true&limit=20",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=dead",
 ];
 const REPEATS: usize = 7;
 
@@ -48,6 +51,10 @@ fn is_partial(response: &Value) -> bool {
 
 pub(crate) async fn run(database: &Database) -> Vec<Read> {
     time(Dashboards::start(database.store()).await, REQUESTS, &[]).await
+}
+
+pub(crate) async fn run_tenant_pages(database: &Database) -> Vec<Read> {
+    time(Dashboards::start(database.store()).await, RUNS, &[]).await
 }
 
 /// Times `requests`, with their placeholders replaced by `values`, and then stops the nodes.
