@@ -110,7 +110,12 @@ impl TestDriver {
                 if let Ok(job) = calls.try_recv() {
                     self.answer(job, &none, &mut ends).await;
                 } else if !self.run_next(&none, &mut ends).await {
-                    sleep_in_real_time(POLL_EVERY).await;
+                    tokio::select! {
+                        biased;
+                        _ = &mut ended => break,
+                        Ok(job) = calls.recv() => self.answer(job, &none, &mut ends).await,
+                        () = sleep_in_real_time(POLL_EVERY) => {}
+                    }
                 }
             }
             ends
