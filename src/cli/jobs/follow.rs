@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use futures_util::TryStreamExt;
+use futures_util::stream::{StreamExt, TryReadyChunksError, TryStreamExt};
 use meshwork_protocol::redaction::{DataKind, Redact, Redaction, Redactor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -12,6 +12,9 @@ use crate::cli::jobs::show::to_json;
 use crate::cli::text::print_exactly;
 use crate::live::OutputUpdate;
 use crate::{Client, Job, JobId, Outcome, Ticket};
+
+/// The maximum number of updates that are printed with one write. A write never waits for more.
+const UPDATES_PER_WRITE: usize = 256;
 
 type RawJson = Box<RawValue>;
 
@@ -50,20 +53,33 @@ pub(super) async fn run(
 ) -> Fallible<ExitCode> {
     let mut redaction = Redaction::default();
     redaction.add_fields(hidden.iter().map(String::as_str).map(str::trim));
-    let mut output = client.output::<RawJson, _>(&Ticket::<AnyJob>::of(job), 0);
+    let output = client.output::<RawJson, _>(&Ticket::<AnyJob>::of(job), 0);
+    let mut output = output.try_ready_chunks(UPDATES_PER_WRITE);
     let mut code = ExitCode::SUCCESS;
-    while let Some(mut update) = output.try_next().await? {
-        redaction.apply(Printed(&mut update));
-        if matches!(&update, OutputUpdate::Finished(it) if !matches!(it, Outcome::Succeeded(_))) {
-            code = ExitCode::FAILURE;
-        }
-        let line = if json {
-            to_json(&update).replace(['\n', '\r'], " ")
-        } else {
-            text(update).replace(char::is_control, " ")
+    while let Some(ready) = output.next().await {
+        let (updates, failure) = match ready {
+            Ok(updates) => (updates, None),
+            Err(TryReadyChunksError(updates, error)) => (updates, Some(error)),
         };
-        if !print_exactly(format!("{line}\n").as_bytes())? {
+        let mut lines = String::new();
+        for mut update in updates {
+            redaction.apply(Printed(&mut update));
+            if matches!(&update, OutputUpdate::Finished(it) if !matches!(it, Outcome::Succeeded(_)))
+            {
+                code = ExitCode::FAILURE;
+            }
+            lines += &if json {
+                to_json(&update).replace(['\n', '\r'], " ")
+            } else {
+                text(update).replace(char::is_control, " ")
+            };
+            lines.push('\n');
+        }
+        if !print_exactly(lines.as_bytes())? {
             break;
+        }
+        if let Some(error) = failure {
+            return Err(error.into());
         }
     }
     Ok(code)
