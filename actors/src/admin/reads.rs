@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Not;
 
+use futures_util::future::try_join;
 use meshwork_protocol::classify;
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName};
@@ -177,19 +178,33 @@ impl Admin<'_> {
 
     /// Adds the options and wait reasons to one page of jobs.
     pub async fn annotate(self, jobs: Vec<Hit>) -> StoreResult<Vec<Listed>> {
-        let ids = jobs.iter().map(|job| job.summary.id).collect();
-        let options =
-            self.store.call(ReadOptions { jobs: ids, after_max: LISTED_PREREQUISITES_MAX }).await?;
-        let queued: Vec<_> = jobs.iter().map(|job| (&job.summary, Some(&job.queue))).collect();
-        let mut waits = self.waits(&queued).await?;
-        let listed = jobs.into_iter().zip(options).map(|(hit, options)| {
-            let Hit { mut summary, queue, readiness, progress, .. } = hit;
-            let status = JobStatus::of(summary.state, readiness);
-            let waits_for = waits.remove(&summary.id).unwrap_or_default();
-            let halted = take_halt(&mut summary);
-            Listed { summary, status, halted, queue, options, waits_for, progress }
-        });
+        let listed =
+            self.with_annotations(jobs).await?.into_iter().map(|(hit, options, waits_for)| {
+                let Hit { mut summary, queue, readiness, progress, .. } = hit;
+                let status = JobStatus::of(summary.state, readiness);
+                let halted = take_halt(&mut summary);
+                Listed { summary, status, halted, queue, options, waits_for, progress }
+            });
         Ok(listed.collect())
+    }
+
+    /// Pairs each of `jobs` with its options and its wait reasons, which are read concurrently.
+    pub(super) async fn with_annotations(
+        self,
+        jobs: Vec<Hit>,
+    ) -> StoreResult<Vec<(Hit, EnqueueOptions, Vec<WaitReason>)>> {
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let ids = jobs.iter().map(|job| job.summary.id).collect();
+        let read = ReadOptions { jobs: ids, after_max: LISTED_PREREQUISITES_MAX };
+        let queued: Vec<_> = jobs.iter().map(|job| (&job.summary, Some(&job.queue))).collect();
+        let (options, mut waits) = try_join(self.store.call(read), self.waits(&queued)).await?;
+        let annotated = jobs.into_iter().zip(options).map(|(hit, options)| {
+            let waits_for = waits.remove(&hit.summary.id).unwrap_or_default();
+            (hit, options, waits_for)
+        });
+        Ok(annotated.collect())
     }
 
     /// Reads each job's wait reasons: first those in the store, then those that nodes report.
@@ -202,12 +217,18 @@ impl Admin<'_> {
             let jobs = jobs.iter().filter(|(job, _)| states.contains(&job.state));
             jobs.map(|(job, _)| job.id).collect()
         };
-        let (unclaimed, mut waits) = (ids_in(&[Scheduled, Queued, Failed]), HashMap::new());
-        if !unclaimed.is_empty() {
-            waits.extend(self.store.call(ReadWaits { jobs: unclaimed }).await?);
-        }
-        if !ids_in(&[Queued, Claimed]).is_empty() {
-            let nodes = self.nodes().await?;
+        let unclaimed = ids_in(&[Scheduled, Queued, Failed]);
+        let needs_nodes = !ids_in(&[Queued, Claimed]).is_empty();
+        let stored = async {
+            match unclaimed.is_empty() {
+                true => Ok(Vec::new()),
+                false => self.store.call(ReadWaits { jobs: unclaimed }).await,
+            }
+        };
+        let nodes = async { if needs_nodes { self.nodes().await.map(Some) } else { Ok(None) } };
+        let (stored, nodes) = try_join(stored, nodes).await?;
+        let mut waits: HashMap<_, _> = stored.into_iter().collect();
+        if let Some(nodes) = nodes {
             for (job, queue) in jobs {
                 waits.entry(job.id).or_default().extend(WaitReason::of_nodes(job, *queue, &nodes));
             }

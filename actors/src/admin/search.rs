@@ -54,15 +54,16 @@ impl<'a> Admin<'a> {
         let mut page = SearchPage::default();
         page.next = walk.cursor();
         page.cut_short = page.next.is_some() && hits.len() < max;
-        let queued: Vec<_> = hits.iter().map(|(_, hit)| (&hit.summary, Some(&hit.queue))).collect();
-        let mut waits = self.waits(&queued).await?;
-        let found = |(_, mut hit): (_, Hit)| {
-            let (waits_for, progress) = (waits.remove(&hit.summary.id), hit.progress.take());
-            let mut job = FoundJob::from(hit);
-            (job.waits_for, job.progress) = (waits_for.unwrap_or_default(), progress);
-            job
-        };
-        page.jobs = self.with_options(hits.into_iter().map(found).collect()).await?;
+        let hits = hits.into_iter().map(|(_, hit)| hit).collect();
+        for (mut hit, options, waits_for) in self.with_annotations(hits).await? {
+            // A job without options was deleted after it was found.
+            if !options.is_empty() {
+                let progress = hit.progress.take();
+                let mut job = FoundJob::from(hit);
+                (job.options, job.waits_for, job.progress) = (options, waits_for, progress);
+                page.jobs.push(job);
+            }
+        }
         Ok(page)
     }
 
@@ -71,16 +72,13 @@ impl<'a> Admin<'a> {
         if jobs.is_empty() {
             return Ok(Vec::new());
         }
-        self.with_options(self.describe(Describe::Jobs(jobs)).await?).await
-    }
-
-    /// Fills in the options of `jobs`, and omits jobs that were deleted after they were found.
-    pub(super) async fn with_options(self, mut jobs: Vec<FoundJob>) -> StoreResult<Vec<FoundJob>> {
+        let mut jobs = self.describe(Describe::Jobs(jobs)).await?;
         let ids = jobs.iter().map(|job| job.id).collect();
         let read = ReadOptions { jobs: ids, after_max: LISTED_PREREQUISITES_MAX };
         for (job, options) in jobs.iter_mut().zip(self.store.call(read).await?) {
             job.options = options;
         }
+        // A job without options was deleted between the two reads.
         jobs.retain(|job| !job.options.is_empty());
         Ok(jobs)
     }
