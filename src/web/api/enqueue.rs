@@ -54,8 +54,9 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
     let status = if is_due { JobStatus::Due } else { JobStatus::Scheduled };
     let mut outcome = OutcomeBody::unfinished(id, handler, status);
     // Only the store knows the status of a duplicate or delayed job. A new job is already stored,
-    // so the client gets its id even if this read fails.
-    if duplicate || !is_due {
+    // so the client gets its id even if this read fails. A waiter reads the status itself if the job
+    // does not finish in time.
+    if duplicate || !is_due && waiter.is_none() {
         outcome = match OutcomeBody::read(node.admin(), id).await {
             Ok(stored) => stored,
             // Fail for a duplicate. Redacting the response needs the existing job's handler, which

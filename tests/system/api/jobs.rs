@@ -66,6 +66,14 @@ async fn enqueue_and_await(api: &Api) {
     let cancel = format!("POST /jobs/{id}/cancel");
     let (outcome, _) = tokio::join!(api.outcome(&id), api.ok(&cancel));
     assert_eq!(outcome["status"], "cancelled");
+
+    // Only the store knows whether a job with a serial key is due.
+    let job = json!({ "handler": "resize", "serial": "b.png" }).to_string();
+    for status in ["due", "scheduled"] {
+        assert_eq!(api.expect(201, "POST /jobs?wait_s=1", &job).await["status"], status);
+    }
+    let all = json!({ "action": "delete", "filter": { "handler": "resize", "status": ["due", "scheduled"] } });
+    assert_eq!(api.expect(200, "POST /jobs/bulk", &all.to_string()).await["changed"], 2);
 }
 
 async fn retry_the_dead_jobs_of_one_tenant(api: &Api) {
