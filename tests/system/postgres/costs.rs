@@ -44,7 +44,7 @@ pub(super) async fn read_statistic(t: &Subject, sql: &str) -> i64 {
 
 /// Inserts 20,000 unrelated jobs that use every option and that no node runs. Half of them have
 /// finished.
-const OTHERS: &str = "
+pub(super) const OTHERS: &str = "
     INSERT INTO meshwork.handlers (name) VALUES ('other');
     INSERT INTO meshwork.jobs
         (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)

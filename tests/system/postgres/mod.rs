@@ -29,6 +29,7 @@ mod meshes;
 mod overlaps;
 mod overview;
 mod periodic;
+mod plans;
 mod registration;
 mod relay;
 mod released;

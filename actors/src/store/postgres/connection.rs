@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use actix_rt::time::Instant;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::StoreError;
 use tokio_postgres::{AsyncMessage, Error, Row, Statement};
 
 use super::connect::{RawConnection, connect};
 use super::database::PgDatabase;
-use super::query::{Query, query};
+use super::query::{Planning, Query, query};
 use super::rows::RowError;
 use super::schema::in_schema;
 
@@ -28,7 +28,8 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 const BY_INDEX: &str = "
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off";
-/// Makes SQL functions reuse their query plans instead of planning on every call.
+/// Makes SQL functions and prepared statements reuse their query plans instead of planning on every
+/// call.
 const CACHED_PLANS: &str = "SET LOCAL plan_cache_mode = force_generic_plan";
 
 /// The error of one attempt at a request.
@@ -211,15 +212,22 @@ impl PgConnection {
         Ok(self.raw.client.batch_execute(&in_schema(sql, self.database.options().schema())).await?)
     }
 
-    /// Runs a query in one round trip. The server cancels it after `limit`.
+    /// Runs a query in one round trip, or in two if it has to be prepared. The server cancels it
+    /// after `limit`.
     pub(super) async fn read(
         &self,
         query: &Query<'_>,
+        planning: Planning,
         limit: Duration,
     ) -> Result<Vec<Row>, PgError> {
         let limit = limit.as_millis().max(1);
         let begin = format!("{BEGIN} READ ONLY; {BY_INDEX}; SET LOCAL statement_timeout = {limit}");
-        self.begin.set(Some(begin));
+        let keeps_plan = planning == Planning::Once && !self.raw.is_pooled;
+        self.begin.set(Some(if keeps_plan { format!("{begin}; {CACHED_PLANS}") } else { begin }));
+        if keeps_plan && !self.prepared.borrow().contains_key(query.sql) {
+            // Preparing locks the query's tables, so it belongs under the transaction's timeout.
+            try_join(self.send(&[], false), async { Ok(self.prepare(query).await?) }).await?;
+        }
         Ok(self.send(std::slice::from_ref(query), true).await?.pop().unwrap_or_default())
     }
 
@@ -265,11 +273,15 @@ impl PgConnection {
             self.is_in_transaction.set(!commits);
         }
         let queries = steps.iter().map(|query| {
+            let prepared = self.prepared.borrow().get(query.sql).cloned();
             async move {
-                client
-                    .query_typed(&in_schema(query.sql, schema), &query.parameters())
-                    .await
-                    .map(Some)
+                let rows = match prepared {
+                    Some(statement) => client.query(&statement, &query.split().0).await,
+                    None => {
+                        client.query_typed(&in_schema(query.sql, schema), &query.parameters()).await
+                    }
+                };
+                rows.map(Some)
             }
             .boxed_local()
         });

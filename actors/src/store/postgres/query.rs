@@ -1,7 +1,8 @@
 //! A statement with its parameters.
 //!
 //! The types of the parameters are known, so a statement can be sent unnamed. It then takes one round
-//! trip and leaves nothing on the server. The plans that matter are cached inside the SQL functions.
+//! trip and leaves nothing on the server. The plans of writes are cached inside the SQL functions, and
+//! a read chooses its [`Planning`].
 
 use std::borrow::Cow;
 
@@ -12,6 +13,17 @@ use uuid::Uuid;
 pub(super) struct Query<'a> {
     pub(super) sql: &'static str,
     pub(super) values: Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>,
+}
+
+/// How often the server plans a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Planning {
+    /// For each request, with the values of its parameters.
+    EachTime,
+    /// Once per direct connection, without those values. This is for a query that takes longer to
+    /// plan than to run. Its text must fix the indexes and the join order, because the plan may be
+    /// made while the tables are empty.
+    Once,
 }
 
 impl Query<'_> {

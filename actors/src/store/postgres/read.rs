@@ -8,7 +8,7 @@ use meshwork_protocol::store::{Request, StoreError, StoreResult};
 use tokio_postgres::Row;
 
 use super::connection::PgConnection;
-use super::query::Query;
+use super::query::{Planning, Query};
 use super::request_queue::PendingRequest;
 use super::rows::RowError;
 use super::session::{AccessMode, PgSession, RetryState};
@@ -16,6 +16,8 @@ use super::task::Task;
 
 /// A request that is one query. It also works on a standby.
 pub(super) trait Read: Request {
+    const PLANNING: Planning = Planning::EachTime;
+
     fn query(&self) -> Query<'_>;
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError>;
@@ -23,12 +25,12 @@ pub(super) trait Read: Request {
 
 impl<R: Read> Task for R {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<R::Response> {
-        let rows = read(session, deadline, &self.query()).await?;
+        let rows = read(session, deadline, &self.query(), R::PLANNING).await?;
         self.response(&rows).map_err(|error| unreadable(session, &error))
     }
 
     fn serve(asked: Box<PendingRequest<Self>>, session: &mut PgSession) -> LocalBoxFuture<'_, ()> {
-        serve(asked.deadline, asked, session)
+        serve(asked.deadline, R::PLANNING, asked, session)
     }
 }
 
@@ -57,11 +59,12 @@ impl<R: Read> AnyRead for PendingRequest<R> {
 #[inline(never)]
 fn serve(
     deadline: Instant,
+    planning: Planning,
     asked: Box<dyn AnyRead>,
     session: &mut PgSession,
 ) -> LocalBoxFuture<'_, ()> {
     Box::pin(async move {
-        let rows = read(session, deadline, &asked.query()).await;
+        let rows = read(session, deadline, &asked.query(), planning).await;
         asked.reply(rows.as_deref(), session);
     })
 }
@@ -74,8 +77,10 @@ async fn read(
     session: &mut PgSession,
     deadline: Instant,
     query: &Query<'_>,
+    planning: Planning,
 ) -> StoreResult<Vec<Row>> {
-    let read = async |conn: &PgConnection, _| conn.read(query, server_limit(deadline)).await;
+    let read =
+        async |conn: &PgConnection, _| conn.read(query, planning, server_limit(deadline)).await;
     session.run(&mut RetryState::new(AccessMode::Read, deadline), read).await
 }
 

@@ -13,7 +13,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use crate::store::postgres::jobs::lookup::{progress, state};
-use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::query::{Planning, Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{EncodedJob, RowError, job_id, saturated, unsigned, uuid};
 
@@ -88,6 +88,8 @@ pub(crate) fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
 }
 
 impl Read for ReadJob {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         query!(RECORD, uuid(&self.job))
     }
@@ -115,6 +117,8 @@ impl Read for ReadJob {
 }
 
 impl Read for ReadOptions {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         query!(
             OPTIONS,

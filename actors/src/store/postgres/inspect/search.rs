@@ -28,7 +28,7 @@ use tokio_postgres::Row;
 
 use super::jobs::{SUMMARY, summary, summary_columns};
 use crate::store::postgres::jobs::lookup::progress;
-use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::query::{Planning, Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, saturated, text, uuid};
 
@@ -398,6 +398,8 @@ fn position(source: SearchIndex, row: &Row) -> Result<IndexPosition, RowError> {
 }
 
 impl Read for Scan {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         query(self)
     }
@@ -437,6 +439,8 @@ impl Read for ReadHorizon {
 }
 
 impl Read for Describe {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         match self {
             Self::Jobs(jobs) => query!(JOBS, jobs.iter().map(uuid).collect::<Vec<_>>()),

@@ -8,11 +8,13 @@ use meshwork_protocol::store::limits::rules::LimitScope;
 use tokio_postgres::Row;
 
 use crate::store::postgres::limits::rules::scope;
-use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::query::{Planning, Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, job_id, uuid};
 
 impl Read for ReadWaits {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         query!(
             "SELECT * FROM meshwork.read_waits($1)",

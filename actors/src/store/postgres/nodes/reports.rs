@@ -14,7 +14,7 @@ use meshwork_protocol::store::{
 use tokio_postgres::Row;
 
 use crate::store::postgres::connection::PgConnection;
-use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::query::{Planning, Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, millis, number, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
@@ -93,6 +93,8 @@ impl Task for RequestDrain {
 }
 
 impl Read for ListNodes {
+    const PLANNING: Planning = Planning::Once;
+
     fn query(&self) -> Query<'_> {
         query!(LIST)
     }
