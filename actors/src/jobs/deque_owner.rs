@@ -489,10 +489,19 @@ impl Handler<Call<PostSignal>> for DequeOwner {
                 store.signal.call_for(signal.to.tenant().cloned(), signal),
             );
         };
-        let (caller, posted) = oneshot::channel();
-        let claimed = store.signal_and_claim(signal, claim, &self.setup.flows, caller);
+        let (first, (caller, posted)) =
+            (PostSignal { start: None, ..signal.clone() }, oneshot::channel());
+        let claimed = store.signal_and_claim(first, claim, &self.setup.flows, caller);
         answer(ctx, requests::claim_input(claimed, failed, &self.setup.metrics));
-        SpawnedResponse::new(async move { posted.await.unwrap_or(Err(StoreError::Stopped)) })
+        let store = store.signal.clone();
+        SpawnedResponse::new(async move {
+            match posted.await.unwrap_or(Err(StoreError::Stopped)) {
+                Ok(Posted::Unknown) if signal.start.is_some() => {
+                    store.call_for(signal.to.tenant().cloned(), signal).await
+                }
+                posted => posted,
+            }
+        })
     }
 }
 

@@ -338,7 +338,7 @@ impl Outcomes {
             return;
         }
         // If the previous job is still awaited, poll instead of relying on hints. Concurrent
-        // callers share their lookups, whereas hints are rate-limited and would cap their
+        // callers share their lookups, whereas watches are rate-limited and would cap their
         // throughput.
         let overlaps = self.last_own.replace(job).is_some_and(|it| self.waiting.contains_key(&it));
         self.watch(now, job, overlaps);
@@ -521,6 +521,8 @@ impl Machine for Outcomes {
         }
         for job in self.early.take(now, |job| self.waiting.contains_key(job)) {
             self.to_look_up.prioritize(job);
+            // The hint may be missing because the connection that listened has broken.
+            self.watches.iter_mut().for_each(OwnWatches::listen_again);
         }
         self.look_up();
         if let Some(node) = self.node.as_mut().filter(|node| node.next_poll <= now) {

@@ -42,6 +42,21 @@ async fn work(Work(waits): Work, cx: JobContext) -> Result<(), JobError> {
     Ok(())
 }
 
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// A flow that waits for one signal.
+#[derive(Serialize, Deserialize)]
+struct Listen;
+
+impl Job for Listen {
+    const NAME: &'static str = "listen";
+    type Output = ();
+}
+
+async fn listen(_: Listen, cx: FlowContext) -> Result<(), JobError> {
+    cx.receive::<Secret>("one", HOUR).await.map(drop)
+}
+
 #[derive(actix::Message, Serialize, Deserialize)]
 #[rtype(result = "String")]
 struct Append(String);
@@ -239,19 +254,8 @@ async fn client_is_notified_of_each_call_without_watching_it() {
 
 #[test_macros::actix]
 async fn signal_notifies_a_node_only_if_its_sender_has_not_claimed_the_flow() {
-    const HOUR: Duration = Duration::from_secs(3_600);
-
-    #[derive(Serialize, Deserialize)]
-    struct Listen;
-
-    impl Job for Listen {
-        const NAME: &'static str = "listen";
-        type Output = ();
-    }
-
     let url = SERVER.url(&database(&SERVER));
     let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
-    let listen = async |Listen, cx: FlowContext| cx.receive::<Secret>("one", HOUR).await.map(drop);
     let worker = node("worker", &store).job(listen).poll_interval(HOUR).start().await.unwrap();
     let other = node("other", &store).job(work).poll_interval(HOUR).start().await.unwrap();
     // Returns whether the signal has notified the worker.
@@ -272,6 +276,28 @@ async fn signal_notifies_a_node_only_if_its_sender_has_not_claimed_the_flow() {
     assert!(notifies(&other).await, "the sender has a free slot, but not the handler");
     // A signal comes without a claim if the node has another claim in flight.
     eventually("a signal resumes the flow by itself", async || !notifies(&worker).await).await;
+}
+
+#[test_macros::actix]
+async fn signal_that_waits_to_start_its_flow_does_not_hold_up_claims() {
+    let url = SERVER.url(&database(&SERVER));
+    let (store, Log { sql, .. }) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
+    let worker = node("worker", &store).job(listen).job(work).start().await.unwrap();
+    let client = Client::connect(store).await.unwrap();
+    client.call(Work(false)).await.unwrap();
+    let enqueue = "BEGIN; SELECT meshwork.enqueue('listen', 'null', unique_key => 'k')";
+    sql.batch_execute(enqueue).await.unwrap();
+
+    let signal = SendSignal::to_unique::<Listen>("k", &Secret);
+    let others = async {
+        for _ in 0..3 {
+            client.call(Work(false)).await.unwrap();
+        }
+        sql.batch_execute("COMMIT").await.unwrap();
+    };
+    let (flow, ()) =
+        tokio::join!(worker.signal_or_start(signal, Enqueue::new(&Listen).unique("k")), others);
+    assert!(flow.unwrap().is_duplicate());
 }
 
 #[test_macros::actix]

@@ -2,7 +2,7 @@
 //! process learns of outcomes even from nodes whose datagrams cannot reach it.
 //!
 //! The waiting process sends the ids of its jobs to all nodes, because any of them may finish a
-//! job. Watches are not stored, and a job that nobody awaits causes no notification.
+//! job. Watches are not stored, and a job that nobody has awaited causes no notification.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -66,6 +66,10 @@ impl OwnWatches {
     /// [`WATCH_TERM`] after its last watch.
     pub(super) fn is_listening(&self, now: Instant) -> bool {
         now < self.listens_until
+    }
+
+    pub(super) fn listen_again(&mut self) {
+        self.listens_until = Instant::ZERO;
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -177,6 +181,18 @@ mod tests {
         };
         let times = [1, 2, 19_000, 21_000, 22_000, 90_000];
         assert_eq!(times.into_iter().filter(is_watched).collect::<Vec<_>>(), [1, 21_000, 90_000]);
+    }
+
+    #[test]
+    fn client_listens_again_after_it_had_to_poll_for_a_call() {
+        let mut it = Outcomes::without_hints(client_name(7), at_ms(0));
+        it.set_watching(true);
+        for ms in [0, 50] {
+            let (now, job) = (at_ms(ms), spec(ms).id);
+            it.handle_timeout(now);
+            it.handle(now, Input::AwaitCall { waiter: WaiterId(ms), job });
+            assert_eq!(hints(&mut it), [Effect::Relay(None, Hint::Watch(vec![job]))]);
+        }
     }
 
     #[test]

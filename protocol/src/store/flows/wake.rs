@@ -15,11 +15,12 @@ use crate::store::request::Request;
 
 /// A [`PostSignal`], a [`ClaimAndReport`] and a [`ResumeFlow`] in one commit.
 ///
-/// The claim is skipped unless the signal is stored for an existing job that no node has claimed. The
+/// The claim is skipped unless the signal is stored for a job that no node has claimed. The
 /// steps are read only if the claim starts that job.
 #[derive(Clone, Debug)]
 pub struct SignalAndClaim {
-    /// The signal.
+    /// The signal. It must have no [`start`](PostSignal::start), because an insert can wait for an
+    /// application's transaction, and the claim must not.
     pub signal: PostSignal,
     /// The claim.
     pub claim: ClaimAndReport,

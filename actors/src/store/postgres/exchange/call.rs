@@ -190,14 +190,15 @@ impl<'a> ExchangeCall<'a> {
         let doubts = state
             .stamps_in_doubt
             .iter()
-            .filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
+            .filter(|(node, _)| owner.is_some_and(|me| me.node == *node))
+            // The exchange of a signal may be skipped.
+            .filter(|_| signal.is_none());
         rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
         if let Some(claim) = &mut claim {
             let is_in_window = state.listener.as_ref().is_some_and(NoticeListener::is_in_window);
             claim.patience_ms = claim.patience_ms.filter(|_| is_in_window);
             claim.has_tidied = has_tidied;
             claim.follow(&state.planner);
-            // A claim that follows a signal may be skipped.
             claim.searches_below_floors |=
                 signal.is_none() && std::mem::take(&mut state.has_advanced);
         }

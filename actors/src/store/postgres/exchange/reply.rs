@@ -117,9 +117,11 @@ impl ExchangeReply {
 
     /// Decodes the reply to an exchange that follows a signal.
     pub(super) fn with_signal(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
-        let signal = SignalReply { posted: row.try_get("posted")?, steps: row.try_get("steps")? };
         let skips_claim = row.try_get::<_, Option<bool>>("is_live")?.is_none();
         let rest = if skips_claim { Self::default() } else { Self::new(row, owner)? };
+        // If the claim has to be sent again, another node can run the flow in between.
+        let steps = if rest.claimed.is_empty() { None } else { row.try_get("steps")? };
+        let signal = SignalReply { posted: row.try_get("posted")?, steps };
         Ok(Self { signal, skips_claim, ..rest })
     }
 

@@ -8,13 +8,13 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{number, uuid};
 
 /// Takes the 24 parameters of `meshwork.exchange` first. If that call is skipped, its columns are
-/// null. The lists in `$7` must not be skipped.
+/// null.
 const SIGNAL_AND_EXCHANGE: &str = "
     SELECT e.*, s.posted, CASE WHEN s.receiver IS NOT NULL THEN meshwork.read_after_claim($1, s.receiver, $33, $34) END AS steps
-    FROM meshwork.signal_before_claim($1, $6, $5, $25, $26, $27, $28, $29, $30, $31, $32) s LEFT JOIN LATERAL (
+    FROM meshwork.signal_before_claim($1, $2, $6, $5, $25, $26, $27, $28, $29, $30, $31, $32) s LEFT JOIN LATERAL (
         SELECT * FROM meshwork.exchange(
             $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24
-        ) WHERE s.receiver IS NOT NULL OR $7 IS NOT NULL OFFSET 0
+        ) WHERE s.receiver IS NOT NULL OFFSET 0
     ) e ON true";
 
 /// The parts of a `SignalAndClaim` other than its claim.

@@ -85,8 +85,7 @@ pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<Post
     });
 }
 
-/// Inserts `job` as the receiver of a signal that has found none.
-pub(super) async fn start(
+async fn start(
     queues: &RequestQueues,
     asked: &PendingRequest<PostSignal>,
     job: NewJob,

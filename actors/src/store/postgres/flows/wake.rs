@@ -5,7 +5,6 @@ use meshwork_protocol::store::flows::signals::Posted;
 use meshwork_protocol::store::flows::wake::{SignalAndClaim, Signalled};
 use meshwork_protocol::store::{StoreError, StoreResult};
 
-use super::signals::start;
 use crate::runtime::task::spawn;
 use crate::store::postgres::exchange::{ExchangeRequest, SignalPart, SignalReply};
 use crate::store::postgres::posts::{SignalRow, read_changes, read_reply};
@@ -26,13 +25,12 @@ fn read(reply: StoreResult<SignalReply>) -> (StoreResult<Posted>, Option<FlowCha
 /// Queues the request.
 pub(crate) fn signal_and_claim(queues: &RequestQueues, asked: PendingRequest<SignalAndClaim>) {
     let PendingRequest { request, account, deadline, caller } = asked;
-    let SignalAndClaim { mut signal, claim, known } = request;
+    let SignalAndClaim { signal, claim, known } = request;
     let ((of_signal, sent), (of_claim, claimed)) = (reply::channel(), reply::channel());
-    let (job, successor) = (signal.start.take(), SignalRow::of(&signal).successor);
-    let request = SignalPart { signal: signal.clone(), successor, known };
-    let changes = [
+    let (units, successor) = (2 + signal.payload.len() / 1_024, SignalRow::of(&signal).successor);
+    let changes = vec![
         ExchangeRequest::Signal(PendingRequest {
-            request,
+            request: SignalPart { signal, successor, known },
             account: account.clone(),
             deadline,
             caller: Some(of_signal),
@@ -44,18 +42,10 @@ pub(crate) fn signal_and_claim(queues: &RequestQueues, asked: PendingRequest<Sig
             caller: Some(of_claim),
         }),
     ];
-    queues.signal(account.clone(), 2 + signal.payload.len() / 1_024, changes.into());
-    let queues = queues.clone();
+    queues.signal(account, units, changes);
     spawn(async move {
         let (posted, steps) = read(sent.await.unwrap_or(Err(StoreError::Stopped)));
         let claimed = claimed.await.unwrap_or(Err(StoreError::Stopped));
-        let posted = match (posted, job) {
-            (Ok(Posted::Unknown), Some(job)) => {
-                let asked = PendingRequest { request: signal, account, deadline, caller: None };
-                start(&queues, &asked, job).await
-            }
-            (posted, _) => posted,
-        };
         let mut answer = Signalled { posted, claimed, steps: None };
         answer.steps = answer.started().and(steps);
         if let Some(caller) = caller {

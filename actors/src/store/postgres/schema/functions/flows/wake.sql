@@ -3,13 +3,15 @@
 -- Posts a signal without notifying a node of the flow that it wakes, because the caller may claim that flow. `receiver` is
 -- set if the claim has to follow. A repeated call always claims, to recall what its first try has claimed.
 CREATE OR REPLACE FUNCTION meshwork.signal_before_claim(
-    epoch bigint, lock_ms integer, is_repeat boolean,
+    epoch bigint, node text, lock_ms integer, is_repeat boolean,
     job uuid, handler text, tenant text, unique_key text, name text, id text, payload text, successor text,
     OUT posted text, OUT receiver uuid
 ) LANGUAGE plpgsql {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 #variable_conflict use_variable
 DECLARE
     settings text := set_config('lock_timeout', lock_ms::text, true) || set_config('meshwork.claims_woken', 'on', true);
+    -- As in an exchange, the lease is locked before any job's row.
+    is_locked boolean := node IS NOT NULL AND meshwork.lock_lease(node, is_repeat);
     it record;
     sent record;
     is_local boolean;
