@@ -21,6 +21,10 @@ const TABLE: &str =
 const UPSERT: &str = "INSERT INTO counters VALUES ($1, 1)
     ON CONFLICT (key) DO UPDATE SET count = counters.count + 1 RETURNING count";
 
+const STORED: &str = "
+    SELECT sum(pg_total_relation_size(oid))::float8, (SELECT count(*) FROM meshwork.jobs)::float8
+    FROM pg_class WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'r'";
+
 struct Measured {
     median_ms: f64,
     per_s: f64,
@@ -72,6 +76,15 @@ async fn rows(db: &str, callers: usize, keys: usize) -> Measured {
     .await
 }
 
+/// Returns the size of the store's tables and indexes, and the number of its jobs.
+async fn stored(db: &str) -> (f64, f64) {
+    let (client, connection) =
+        tokio_postgres::connect(db, tokio_postgres::NoTls).await.expect("the server runs");
+    actix_rt::spawn(connection);
+    let row = client.query_one(STORED, &[]).await.expect("the schema exists");
+    (row.get(0), row.get(1))
+}
+
 async fn start(db: &str, nodes: usize) -> Cluster {
     let cluster =
         Cluster::of(nodes, |n| register(builder(&format!("node-{n}"), db)).slots(8)).await;
@@ -93,7 +106,10 @@ pub(crate) async fn on_postgres(db: &str, it: &mut Figures) {
 
     let few = calls(&cluster, 8, 1_000, add).await.per_s;
     it.add("calls_of_8_over_rows", few / rows(db, 8, 1_000).await.per_s);
+    let before = stored(db).await;
     let many = it.add("calls_per_s", calls(&cluster, CALLERS, 1_000, add).await.per_s);
+    let after = stored(db).await;
+    it.add("bytes_per_call", (after.0 - before.0) / (after.1 - before.1));
     it.add("calls_over_rows", many / rows(db, CALLERS, 1_000).await.per_s);
     it.add(
         "unloaded_calls_over_loaded",
