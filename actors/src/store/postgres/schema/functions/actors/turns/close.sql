@@ -4,7 +4,7 @@
 -- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict', 'interrupted' or the id of a
 -- full receiver. The write of the state is the last check, so a refused turn has changed nothing.
 
--- Writes the new states. A turn whose state has changed since it was checked is refused.
+-- Writes the new states. A turn whose state has changed since it was read is refused.
 CREATE OR REPLACE FUNCTION meshwork.write_states(
     tenants text[], keys text[], knowns bigint[], versions bigint[], records text[], INOUT verdicts text[]
 ) LANGUAGE plpgsql AS $$
@@ -64,6 +64,19 @@ BEGIN
             SELECT count(*) <> unreads[turn] OR min(t.due_ms) <= me.steady_ms - waits_ms[turn]
             FROM meshwork.timers_of(tenants[turn], keys[turn], me.unix_ms, me.steady_ms) t
         ) THEN 'conflict' ELSE 'done' END FROM generate_subscripts(keys, 1) turn
+    );
+END $$;
+
+-- Refuses the turns whose state is not the one that they have read. This has to follow the check for stored messages, or
+-- a message that finishes between the two would escape both.
+CREATE OR REPLACE FUNCTION meshwork.check_versions(tenants text[], keys text[], knowns bigint[], verdicts text[])
+RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT CASE WHEN verdicts[turn] = 'done'
+            AND knowns[turn] <> coalesce((SELECT a.version FROM meshwork.states a WHERE a.tenant = tenants[turn] AND a.key = keys[turn]), 0)
+            THEN 'conflict' ELSE verdicts[turn] END
+        FROM generate_subscripts(keys, 1) turn
     );
 END $$;
 
@@ -186,8 +199,6 @@ BEGIN
         SELECT CASE
             WHEN turn = ANY (ARRAY(SELECT call_turns[unnest(array_positions(call_ids, j.id))] FROM meshwork.jobs j WHERE j.id = ANY (call_ids)))
                 THEN 'declined'
-            WHEN knowns[turn] <> coalesce((SELECT a.version FROM meshwork.states a WHERE a.tenant = tenants[turn] AND a.key = keys[turn]), 0)
-                THEN 'conflict'
             WHEN unreads[turn] IS NULL THEN 'done'
             WHEN EXISTS (
                 SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = tenants[turn] AND s.serial_key = keys[turn] AND s.state IN ({UNFINISHED}) OFFSET 0
@@ -198,6 +209,10 @@ BEGIN
     );
     IF 'timed' = ANY (verdicts) THEN
         verdicts := meshwork.check_timers(me, tenants, keys, unreads, waits_ms, verdicts);
+    END IF;
+    -- The write of a record checks its version too, but comes after the checks of effects, whose refusals rank lower.
+    IF has_effects OR (0 <> ALL (versions)) IS NOT TRUE THEN
+        verdicts := meshwork.check_versions(tenants, keys, knowns, verdicts);
     END IF;
     IF me.limit_scopes & {KEYLESS_LIMITS} > 0 OR cardinality(me.paused) > 0 THEN
         verdicts := meshwork.check_restrictions(me, call_turns, call_texts, verdicts);
