@@ -238,7 +238,7 @@ async fn take_every_turn(t: &Subject, n: u64) {
 }
 
 #[test_macros::actix]
-async fn each_actor_call_writes_three_rows() {
+async fn each_actor_call_writes_two_rows() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     for known in 0..10_u64 {
@@ -246,7 +246,7 @@ async fn each_actor_call_writes_three_rows() {
         close_all(&t.store, &a, (0..100).map(turn)).await;
     }
     let written = "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del)::bigint FROM pg_stat_user_tables";
-    assert_eq!(read_statistic(&t, written).await / 100, 30);
+    assert_eq!(read_statistic(&t, written).await / 100, 20);
 }
 
 #[test_macros::actix]

@@ -29,6 +29,7 @@ mod meshes;
 mod overlaps;
 mod overview;
 mod periodic;
+mod receipts;
 mod registration;
 mod relay;
 mod released;

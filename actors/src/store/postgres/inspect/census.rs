@@ -412,8 +412,10 @@ impl Read for CountJobs {
     fn query(&self) -> Query<'_> {
         query!(
             "
-        SELECT state, state = {CLAIMED} AND started IS NOT NULL AS runs, count(*) FROM meshwork.job_states
-        GROUP BY state, runs"
+        SELECT state, state = {CLAIMED} AND started IS NOT NULL AS runs, count(*) FROM (
+            SELECT state, started FROM meshwork.job_states
+            UNION ALL SELECT {SUCCEEDED}::smallint, NULL FROM meshwork.jobs WHERE answered_ms IS NOT NULL
+        ) s GROUP BY state, runs"
         )
     }
 

@@ -33,7 +33,7 @@ const RECORD: &str = concat!(
     summary_columns!(),
     ", a.id, s.crashes, s.lapses, s.result, s.progress, e.*, s.replaced_by,
         s.started_ms, s.ran_ms::bigint
-     FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id
+     FROM meshwork.jobs j CROSS JOIN meshwork.state_of(j.id) s
      JOIN meshwork.nodes a ON a.seq = s.affinity LEFT JOIN meshwork.nodes o ON o.seq = s.owner
      CROSS JOIN meshwork.clock() c CROSS JOIN LATERAL (
         SELECT array_agg(e.at_ms ORDER BY e.token), array_agg(e.attempt ORDER BY e.token),
@@ -48,14 +48,14 @@ const RECORD: &str = concat!(
 /// encoded.
 const OPTIONS: &str = r#"
     SELECT (
-        SELECT meshwork.whole(s, bare, 0) FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id,
-            jsonb_populate_record(j, '{"arguments": ""}') bare
+        SELECT meshwork.whole(s, bare, 0) FROM meshwork.jobs j, meshwork.state_of(j.id) s,
+            jsonb_populate_record(j, '{"arguments": "", "answer": ""}') bare
         WHERE j.id = u.id
     ), coalesce(a.others, '{}'), coalesce(a.kinds, '{}')
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) CROSS JOIN LATERAL (
         SELECT array_agg(p.other ORDER BY p.nth), array_agg(p.must_succeed ORDER BY p.nth) FROM (
             SELECT * FROM meshwork.prerequisites p
-            WHERE p.job = u.id AND EXISTS (SELECT FROM meshwork.job_states WHERE id = p.other OFFSET 0)
+            WHERE p.job = u.id AND EXISTS (SELECT FROM meshwork.jobs WHERE id = p.other OFFSET 0)
             ORDER BY p.nth LIMIT $2
         ) p
     ) a(others, kinds) ORDER BY u.nth"#;

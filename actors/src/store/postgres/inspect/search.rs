@@ -163,14 +163,14 @@ const ACCEPTED: &str = scan!(
     "0",
     "0",
     "(SELECT * FROM meshwork.jobs WHERE seq < $8 AND seq <= $19 ORDER BY seq DESC LIMIT $1) j
-     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
+     CROSS JOIN meshwork.state_of(j.id) s"
 );
 const TENANT_JOBS: &str = scan!(
     "j.seq",
     "0",
     "0",
     "(SELECT * FROM meshwork.jobs WHERE tenant = $12 AND tenant <> 'default' AND seq + 0 < $8 AND seq + 0 <= $19 ORDER BY seq + 0 DESC LIMIT $1) j
-     CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = j.id OFFSET 0) s"
+     CROSS JOIN meshwork.state_of(j.id) s"
 );
 const SET_ASIDE: &str = scan!(
     "s.seq",
@@ -278,7 +278,7 @@ macro_rules! describe {
             " FROM ",
             $ids,
             "
-            CROSS JOIN LATERAL (SELECT * FROM meshwork.job_states WHERE id = u.id OFFSET 0) s
+            CROSS JOIN meshwork.state_of(u.id) s
             CROSS JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = u.id OFFSET 0) j
             LEFT JOIN meshwork.nodes o ON o.seq = s.owner CROSS JOIN c ORDER BY ",
             $order
@@ -290,7 +290,7 @@ const JOBS: &str = describe!("unnest($1) WITH ORDINALITY u(id, nth)", "u.nth");
 const PREREQUISITES: &str = describe!(
     "(
         SELECT p.other AS id, p.nth FROM meshwork.prerequisites p
-        WHERE p.job = $1 AND EXISTS (SELECT FROM meshwork.job_states WHERE id = p.other OFFSET 0) ORDER BY p.nth LIMIT $2
+        WHERE p.job = $1 AND EXISTS (SELECT FROM meshwork.jobs WHERE id = p.other OFFSET 0) ORDER BY p.nth LIMIT $2
     ) u",
     "u.nth"
 );

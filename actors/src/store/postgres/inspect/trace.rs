@@ -32,7 +32,7 @@ const CHILD_ENTRIES: &str = "
             CASE WHEN {IS_CHILD(source)} THEN substr(payload, 1, 3) END AS outcome
         FROM meshwork.mail WHERE job = $1 AND {NOT_ADOPTED(source)} ORDER BY source, id, is_read DESC, seq
     ) m LEFT JOIN LATERAL (
-        SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
+        SELECT s.state, s.started, s.due_ms FROM meshwork.state_of(m.child) s WHERE m.outcome IS NULL OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $2";
 
 /// Finds the steps with a busy descendant. A descendant is busy if it is running or still has to be

@@ -30,6 +30,8 @@ pub(super) const AWAIT_SINGLE: &str = "
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
+const AWAIT_SINGLE_RECEIPT: &str =
+    "SELECT FROM meshwork.receipts WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR UPDATE";
 /// Makes the jobs `$1` due now. If `$2` is true, only halted flows are changed. For a flow, this
 /// also ends all step backoffs and the next sleeps, which are chosen as in `skipped_ms`.
 const RUN_NOW: &str = "
@@ -110,7 +112,8 @@ impl Task for Delete {
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = |_| {
             let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
-            let mut queries = vec![query!(AWAIT_SINGLE_FINISHED, &*ids)];
+            let mut queries =
+                vec![query!(AWAIT_SINGLE_RECEIPT, &*ids), query!(AWAIT_SINGLE_FINISHED, &*ids)];
             queries.extend(states.map(|state| query!(DELETE, i16::from(state.number()), &*ids)));
             queries
         };

@@ -63,7 +63,7 @@ pub(crate) fn state(number: i16, has_started: bool) -> Result<JobState, RowError
 const IDENTITIES: &str = "
     SELECT j.id, j.tenant, j.handler, CASE WHEN s.fresh_run > 1 THEN j.first_arguments ELSE j.arguments END
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth)
-    JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id]) JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+    JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id]) CROSS JOIN meshwork.state_of(u.id) s
     ORDER BY u.nth";
 
 impl Read for ReadIdentities {

@@ -15,6 +15,21 @@ use crate::store::postgres::rows::{RowError, job_id, millis, number, unsigned, u
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
+/// Builds a query that locks the selected rows of `$table`, unless other jobs still need them.
+macro_rules! deletable {
+    ($table:literal, $which:expr, $limit:literal) => {
+        concat!("SELECT * FROM (
+        SELECT s.id, s.has_steps, s.finished_ms, pg_column_size(s.result) AS bytes, '", $table, "' = 'receipts' AS is_receipt
+        FROM meshwork.", $table, " s WHERE ", $which, "
+            AND NOT (s.awaited AND EXISTS (
+                SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
+                JOIN ONLY meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
+            ))
+            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
+        ", $limit, " FOR UPDATE OF s SKIP LOCKED) s")
+    };
+}
+
 /// Builds a statement that deletes selected jobs in the final state `$1`, except those with
 /// unfinished dependants. It stops after the job with which they reach `DELETE_BYTES_MAX`, and its
 /// third column then says that jobs are left.
@@ -30,33 +45,29 @@ use crate::store::postgres::task::Task;
 /// If a node may still rely on a deleted job as [evidence of its commits](crate::store::postgres::stamps), the time
 /// of the deletion is recorded in `store`.
 macro_rules! delete {
-    ($which:expr, $limit:literal) => {
+    ($which:expr, $limit:literal $(, $of_receipts:literal)?) => {
         concat!("
     WITH locked AS MATERIALIZED (
-        SELECT s.id, s.has_steps, pg_column_size(s.result) AS bytes FROM meshwork.job_states s
-        WHERE ", $which, "
-            AND NOT (s.awaited AND EXISTS (
-                SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
-                JOIN ONLY meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
-            ))
-            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
-        ", $limit, " FOR UPDATE OF s SKIP LOCKED
+        SELECT * FROM (",
+            deletable!("job_states", $which, $limit), " UNION ALL ", deletable!("receipts", concat!($which $(, $of_receipts)?), $limit), "
+        ) s ", $limit, "
     ),
     part AS MATERIALIZED (
-        SELECT id FROM (
-            SELECT l.id, sum(
+        SELECT * FROM (
+            SELECT l.*, sum(
                 coalesce(l.bytes, 0) + (SELECT pg_column_size(j.arguments) FROM meshwork.jobs j WHERE j.id = l.id)
                 + CASE WHEN l.has_steps THEN meshwork.journal_bytes(l.id) ELSE 0 END
             ) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier FROM locked l
         ) l WHERE coalesce(earlier, 0) < {DELETE_BYTES_MAX}
     ),
-    old AS (
-        DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM part))
+    states AS (
+        DELETE FROM meshwork.job_states WHERE id = ANY (ARRAY(SELECT id FROM part WHERE NOT is_receipt))
         RETURNING id, has_steps, finished_ms, tenant, serial_key
     ),
+    old AS (SELECT id, has_steps, finished_ms FROM states UNION ALL SELECT id, has_steps, finished_ms FROM part WHERE is_receipt),
     next AS (
         INSERT INTO meshwork.unsettled (job)
-        SELECT l.id FROM old o
+        SELECT l.id FROM states o
         CROSS JOIN LATERAL (
             SELECT s.id, s.due_by FROM ONLY meshwork.job_states s
             WHERE s.tenant = o.tenant AND s.serial_key = o.serial_key AND s.state IN ({UNFINISHED})
@@ -117,7 +128,9 @@ macro_rules! sparing {
 const PRUNE: &str = delete!(
     sparing!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())"),
-    "ORDER BY s.finished_ms LIMIT $3"
+    "ORDER BY s.finished_ms LIMIT $3",
+    // Every receipt is a message, so the index scan can end before those that are kept.
+    " AND s.finished_ms <= (SELECT unix_ms - {MESSAGE_KEPT_MS} FROM meshwork.clock())"
 );
 /// Deletes the jobs listed in `$2` that finished at or before `$3`.
 const PRUNE_LISTED: &str = delete!(
@@ -201,16 +214,30 @@ impl Task for PruneListed {
     }
 }
 
-/// Lists finished jobs in order of completion time. The start of the listing is chosen as in
-/// `StoreTime::ended_from`.
-const ENDED: &str = "
-    SELECT s.finished_ms, s.id, j.handler, coalesce(j.queue, 'default') FROM (
-        SELECT s.id, s.finished_ms FROM meshwork.job_states s
+/// Builds the part of [`ENDED`] that reads `$table`.
+macro_rules! ended {
+    ($table:literal) => {
+        concat!("(
+        SELECT s.id, s.finished_ms FROM meshwork.", $table, " s
         WHERE s.state = $1 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
             AND s.finished_ms >= (SELECT CASE WHEN $3 > unix_ms THEN 0 ELSE $3 END FROM meshwork.clock())
             AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())
-        ORDER BY s.finished_ms FETCH FIRST $4 ROWS WITH TIES
-    ) s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id]) ORDER BY s.finished_ms";
+        ORDER BY s.finished_ms FETCH FIRST $4 ROWS WITH TIES)")
+    };
+}
+
+/// Lists finished jobs in order of completion time. The start of the listing is chosen as in
+/// `StoreTime::ended_from`.
+const ENDED: &str = concat!(
+    "
+    SELECT s.finished_ms, s.id, j.handler, coalesce(j.queue, 'default') FROM (
+        ",
+    ended!("job_states"),
+    " UNION ALL ",
+    ended!("receipts"),
+    " ORDER BY finished_ms FETCH FIRST $4 ROWS WITH TIES
+    ) s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id]) ORDER BY s.finished_ms"
+);
 
 impl Read for ListEnded {
     fn query(&self) -> Query<'_> {

@@ -58,7 +58,7 @@ ALTER TABLE meshwork.provenance REPLICA IDENTITY FULL;
 -- =====================================================================================================================
 
 -- Each job's specification, a `JobSpec`. A row changes only if its flow continues with new arguments, if the job
--- inherits its handler's defaults, or if an operator updates the job.
+-- inherits its handler's defaults, if an operator updates the job, or if a receipt is expanded.
 CREATE TABLE meshwork.jobs (
     -- The order of insertion.
     seq bigint GENERATED ALWAYS AS IDENTITY UNIQUE,
@@ -101,10 +101,19 @@ CREATE TABLE meshwork.jobs (
     -- A W3C `traceparent`, followed by a space and the `tracestate` if there is one.
     trace text,
     -- A JSON object of strings.
-    metadata text
+    metadata text,
+
+    -- Set only in a receipt, which is an actor call that was answered at once and has no row of `job_states`: when the
+    -- call was committed, the `nodes.seq` of its host, how long its handler ran, and its result as JSON.
+    answered_ms bigint,
+    answered_by integer,
+    answered_in_ms integer,
+    answer text
 );
 -- Each tenant's jobs in the order of insertion, for searches. A mesh without tenants does not pay for it.
 CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
+-- Receipts by age, for retention.
+CREATE INDEX receipts_by_age ON meshwork.jobs (answered_ms) WHERE answered_ms IS NOT NULL;
 
 -- The mutable state of each job that has not succeeded, under the same `id` as in `jobs`. The split keeps a change of
 -- state from rewriting the arguments. The free space in each page lets about eight jobs start without a change to any
@@ -264,7 +273,7 @@ CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms
 -- `job_states` therefore stays small however long the history is, and a vacuum of it takes little time.
 --
 -- A statement on `job_states` reads both tables, and has to use one of the two indexes below. All other statements say
--- `ONLY job_states`. An id is unique across both tables because of the primary key of `jobs`.
+-- `ONLY job_states`. An id is unique across both tables and the receipts because of the primary key of `jobs`.
 CREATE TABLE meshwork.successes (PRIMARY KEY (id)) INHERITS (meshwork.job_states)
 WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
 CREATE INDEX successes_by_age ON meshwork.successes (state, finished_ms) WHERE finished_ms IS NOT NULL;

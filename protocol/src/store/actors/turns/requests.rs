@@ -175,7 +175,8 @@ pub struct CloseTurn {
     /// waiting, and the commit marks them as succeeded.
     pub followers: Vec<(JobId, MessageOutcome)>,
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
-    /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
+    /// on the owner at their first attempt. Each [is a message](JobSpec::is_message), and its terms have
+    /// only a serial key, a queue, a trace and metadata.
     pub calls: Vec<(Arc<JobSpec>, MessageOutcome)>,
     /// The number of timers that the actor must have. Set only if the calls ran without a preceding
     /// [`OpenTurn`]. The turn then also requires that no timer was due when the calls arrived, and

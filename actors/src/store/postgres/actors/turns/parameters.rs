@@ -51,7 +51,6 @@ impl<'a> CallColumns<'a> {
             Some(Cow::from(spec.handler.as_str())),
             Some(spec.tenant.as_str().into()),
             spec.key.as_deref().map(Cow::from),
-            terms.serial.as_deref().map(Cow::from),
             Some(spec.origin.as_str().into()),
             terms.queue.as_ref().map(|it| it.as_str().into()),
             terms.trace.as_ref().map(|it| it.as_str().into()),
@@ -60,7 +59,6 @@ impl<'a> CallColumns<'a> {
             Some(text(&answer.result)),
         ]);
         self.numbers.extend([
-            Some(i64::from(spec.pinned)),
             Some(spec.priority.into()),
             Some(spec.max_attempts.into()),
             Some(saturated(spec.enqueued_ms)),

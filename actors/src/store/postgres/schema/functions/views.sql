@@ -41,6 +41,15 @@ SELECT
     ) AS after_end,
     j.metadata::jsonb AS metadata, s.limit_costs
 FROM meshwork.jobs j
-JOIN meshwork.job_states s USING (id)
+JOIN (
+    SELECT id, state, affinity, owner, token, attempts, crashes, lapses, due_ms, finished_ms, result, serial_key,
+        started, error, progress, limit_costs, limit_key, replaced_by, unique_key, deferred_key
+    FROM meshwork.job_states
+    -- The receipts. With `security_invoker`, a reader would need a further privilege for their own view. A `WHERE` here
+    -- would keep joins from using the primary key.
+    UNION ALL SELECT id, {SUCCEEDED}::smallint, answered_by, answered_by, 1::bigint, 1, 0, 0, answered_ms, answered_ms, answer, key COLLATE "C",
+        NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM meshwork.jobs
+) s ON s.id = j.id AND s.affinity IS NOT NULL
 JOIN meshwork.nodes a ON a.seq = s.affinity
 LEFT JOIN meshwork.nodes o ON o.seq = s.owner;

@@ -8,7 +8,8 @@ ALTER TABLE meshwork.job_states ADD COLUMN failing_ms bigint, ADD COLUMN named_b
     ADD COLUMN postponement smallint, ADD COLUMN limit_costs jsonb;
 ALTER TABLE meshwork.limit_wakes ADD COLUMN saved_tokens bigint, ADD COLUMN saved_until_ms bigint, ADD COLUMN saved_for bigint[],
     ADD COLUMN kept_for uuid;
-ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text;
+ALTER TABLE meshwork.jobs ADD COLUMN first_arguments text, ADD COLUMN answered_ms bigint, ADD COLUMN answered_by integer,
+    ADD COLUMN answered_in_ms integer, ADD COLUMN answer text;
 ALTER TABLE meshwork.handler_defaults ADD COLUMN has_failure_handler boolean NOT NULL DEFAULT false;
 
 CREATE TABLE meshwork.provenance (written_by bigint NOT NULL);
@@ -29,6 +30,7 @@ CREATE TABLE meshwork.limit_pauses (
 CREATE INDEX pause_ends ON meshwork.limit_pauses (end_ms);
 
 CREATE INDEX tenant_jobs ON meshwork.jobs (tenant, (seq + 0)) WHERE tenant <> 'default';
+CREATE INDEX receipts_by_age ON meshwork.jobs (answered_ms) WHERE answered_ms IS NOT NULL;
 
 ALTER TABLE meshwork.schedules ADD COLUMN name text COLLATE "C" NOT NULL DEFAULT '',
     ADD COLUMN is_declared boolean NOT NULL DEFAULT false, ADD COLUMN due_ms bigint, ADD COLUMN cursor_ms bigint,

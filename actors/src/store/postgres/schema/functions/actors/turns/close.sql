@@ -39,18 +39,18 @@ BEGIN
     END LOOP;
 END $$;
 
--- Names the ten texts and the ten numbers of each call. The planner inlines this function.
+-- Names the nine texts and the nine numbers of each call. The planner inlines this function.
 CREATE OR REPLACE FUNCTION meshwork.calls_of(turns integer[], ids uuid[], texts text[], numbers bigint[]) RETURNS TABLE (
     turn integer, id uuid,
-    handler text, tenant text, key text, serial_key text, origin text, queue text, trace text, metadata text, arguments text, result text,
-    pinned boolean, priority bigint, max_attempts bigint, enqueued_ms bigint, run_at_ms bigint, delay_ms bigint, backoff_ms bigint,
+    handler text, tenant text, key text, origin text, queue text, trace text, metadata text, arguments text, result text,
+    priority bigint, max_attempts bigint, enqueued_ms bigint, run_at_ms bigint, delay_ms bigint, backoff_ms bigint,
     backoff_max_ms bigint, timeout_ms bigint, ran_ms bigint
 ) LANGUAGE sql IMMUTABLE AS $$
-    SELECT turns[n / 10 + 1], ids[n / 10 + 1],
-        texts[n], texts[n + 1], texts[n + 2], texts[n + 3], texts[n + 4], texts[n + 5], texts[n + 6], texts[n + 7], texts[n + 8], texts[n + 9],
-        numbers[n] = 1, numbers[n + 1], numbers[n + 2], numbers[n + 3], numbers[n + 4], numbers[n + 5], numbers[n + 6],
-        numbers[n + 7], numbers[n + 8], numbers[n + 9]
-    FROM generate_series(1, cardinality(texts), 10) n
+    SELECT turns[n / 9 + 1], ids[n / 9 + 1],
+        texts[n], texts[n + 1], texts[n + 2], texts[n + 3], texts[n + 4], texts[n + 5], texts[n + 6], texts[n + 7], texts[n + 8],
+        numbers[n], numbers[n + 1], numbers[n + 2], numbers[n + 3], numbers[n + 4], numbers[n + 5], numbers[n + 6],
+        numbers[n + 7], numbers[n + 8]
+    FROM generate_series(1, cardinality(texts), 9) n
 $$;
 
 -- Decides the turns that are 'timed': the actor must have as many timers as its host believes, and none that was due
@@ -96,29 +96,20 @@ BEGIN
     END LOOP;
 END $$;
 
--- Inserts calls as jobs that have succeeded. If another transaction has taken an id since the check, the primary key of
--- `jobs` fails the request, and its repeat declines that turn.
+-- Inserts the receipts of calls. If another transaction has taken an id since the check, the primary key of `jobs` fails
+-- the request, and its repeat declines that turn. A named queue gets its lane, which records that the queue was used.
 CREATE OR REPLACE FUNCTION meshwork.insert_calls(
     me meshwork.caller, verdicts text[], turns integer[], ids uuid[], texts text[], numbers bigint[]
 ) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO meshwork.successes (
-        id, seq, has_key, is_message, stamp, queue, affinity, owner, priority, tenant, serial_key, state, due_by, due_ms, token, attempts,
-        started_ms, ran_ms, finished_ms, result, handler
-    )
-    SELECT u.id, nextval('meshwork.job_states_seq_seq'), u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, 0, u.queue, me.node, me.node, u.priority, u.tenant, u.serial_key,
-        {SUCCEEDED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, 1, me.unix_ms - u.ran_ms, u.ran_ms, me.unix_ms, u.result,
-        coalesce(
-            (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
-            meshwork.lane(u.handler, coalesce(u.queue, 'default'))
-        )
-    FROM meshwork.calls_of(turns, ids, texts, numbers) u WHERE verdicts[u.turn] = 'done';
     INSERT INTO meshwork.jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin, enqueued_ms,
-        backoff_ms, backoff_max_ms, timeout_ms, trace, queue, metadata
+        backoff_ms, backoff_max_ms, timeout_ms, trace, queue, metadata, answered_ms, answered_by, answered_in_ms, answer
     )
-    SELECT u.id, u.handler, u.arguments, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts, u.pinned, u.origin,
-        u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms, u.trace, u.queue, u.metadata
+    SELECT u.id, u.handler, u.arguments, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts, true, u.origin,
+        u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms, u.trace,
+        CASE WHEN u.queue IS NOT NULL AND meshwork.lane(u.handler, u.queue) IS NOT NULL THEN u.queue END,
+        u.metadata, me.unix_ms, me.node, u.ran_ms, u.result
     FROM meshwork.calls_of(turns, ids, texts, numbers) u WHERE verdicts[u.turn] = 'done';
     RETURN FOUND;
 END $$;
