@@ -54,24 +54,23 @@ async fn success_keeps_every_column_that_it_does_not_set() {
     assert_eq!(SERVER.ask(&t.database(), row), before);
 }
 
-/// The second statement waits for the row that the first one is moving, and then finds no conflict.
+/// `enqueue` waits for the row that the first statement is moving, and then finds no conflict. A node
+/// sees the job's row in `jobs`, and does not wait.
 #[test_macros::actix]
 async fn id_stays_taken_while_its_job_succeeds() {
     let t = Subject::postgres().await;
     let (finisher, other) = (client(&t).await, client(&t).await);
-    for (n, level) in [(1, Some("READ COMMITTED")), (2, Some("REPEATABLE READ")), (3, None)] {
+    let [b] = register(&t.store, ["b"]).await;
+    for (n, level) in [(1, "READ COMMITTED"), (2, "REPEATABLE READ")] {
         start_job(&t, n).await;
         let moved = format!(
             "BEGIN; SELECT meshwork.finish('{}', 1, '7'); SET LOCAL idle_in_transaction_session_timeout = 0",
             id(n)
         );
         finisher.batch_execute(&moved).await.unwrap();
+        let again = insert(&t.store, &b, vec![unclaimed(spec(n), "b")]).await;
+        assert_eq!(again, [Inserted::Duplicate]);
         let repeat = async {
-            let Some(level) = level else {
-                let [b] = register(&t.store, ["b"]).await;
-                let again = insert(&t.store, &b, vec![unclaimed(spec(n), "b")]).await;
-                return assert_eq!(again, [Inserted::Duplicate]);
-            };
             let enqueue = format!(
                 "SELECT meshwork.enqueue('digest', '1', id => '{}', checks_id => false)",
                 id(n)

@@ -16,7 +16,7 @@ const ANCESTRY: &str = "
         ), NULL),
         EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id AND m.is_attached),
         s.state = {CANCELLED} OR s.cancelled AND s.state IN ({CLAIMED}, {DEAD}), s.undone IS TRUE AND s.state = {CLAIMED}
-    FROM meshwork.job_states s WHERE s.id = $1";
+    FROM meshwork.state_of($1) s";
 
 impl Read for ReadAncestry {
     fn query(&self) -> Query<'_> {

@@ -18,6 +18,9 @@ use crate::store::postgres::task::{Task, count};
 
 const LOCK: &str = "
     SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1), s.replaced_by FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
+/// Returns the columns of [`LOCK`] for a receipt, which has no row to lock.
+const RECEIPT: &str =
+    "SELECT s.state, false, 1, s.replaced_by FROM meshwork.receipts s WHERE s.id = $1";
 const STEP: &str = "SELECT 1 FROM meshwork.steps WHERE job = $1 AND name = $2";
 const LOCK_DISCARDED: &str =
     "SELECT id FROM meshwork.lock_discarded($1, $2) id WHERE id IS NOT NULL";
@@ -56,8 +59,9 @@ async fn rewind(conn: &PgConnection, request: &Rewind) -> Result<Rewound, PgErro
     let (job, from) = (uuid(&request.job), &*request.from);
     // The first statement misses a flow that succeeds while it waits for the lock, because that row moves.
     let lock = || query!(LOCK, job);
-    let [_, rows, steps] = conn.run([lock(), lock(), query!(STEP, job, from)]).await?;
-    let Some(row) = rows.first() else { return Ok(Rewound::Unknown) };
+    let [receipt, _, rows, steps] =
+        conn.run([query!(RECEIPT, job), lock(), lock(), query!(STEP, job, from)]).await?;
+    let Some(row) = rows.first().or(receipt.first()) else { return Ok(Rewound::Unknown) };
     let state = state(row.try_get(0)?, row.try_get(1)?)?;
     if let Some(refusal) = request.refusal(row.try_get::<_, i32>(2)?.unsigned_abs(), state) {
         return Ok(refusal);

@@ -30,7 +30,7 @@ const ENDS: &str = "
     SELECT (
         SELECT coalesce(CASE WHEN s.has_output THEN (
             SELECT o.next_offset FROM meshwork.output o WHERE o.job = s.id ORDER BY o.next_offset DESC LIMIT 1
-        ) END, 0) FROM meshwork.job_states s WHERE s.id = u.id
+        ) END, 0) FROM meshwork.state_of(u.id) s
     )
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) ORDER BY u.nth";
 

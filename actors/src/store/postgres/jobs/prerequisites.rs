@@ -11,7 +11,7 @@ use crate::store::postgres::rows::{RowError, uuid};
 
 const PREREQUISITES: &str = "
     SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause, s.progress, p.nth
-    FROM meshwork.prerequisites p JOIN meshwork.job_states s ON s.id = p.other
+    FROM meshwork.prerequisites p CROSS JOIN meshwork.state_of(p.other) s
     WHERE p.job = $1 AND p.nth >= $2::bigint ORDER BY p.nth LIMIT $3";
 
 impl Read for ReadPrerequisites {

@@ -61,7 +61,7 @@ const WAS_QUEUE_USED: &str = "
             UNION ALL SELECT FROM ONLY meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = 0 AND s.queue = $1
         ) THEN true
         WHEN NOT EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue IN ('', ' ')) THEN false
-        ELSE EXISTS (SELECT FROM meshwork.job_states s WHERE s.queue = $1)
+        ELSE EXISTS (SELECT FROM meshwork.jobs j WHERE j.queue = $1)
     END";
 
 impl Read for WasQueueUsed {

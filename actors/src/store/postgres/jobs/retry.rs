@@ -60,7 +60,7 @@ const CANDIDATES: &str = "
             array_agg(o.state ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL),
             array_agg(p.must_succeed ORDER BY p.nth) FILTER (WHERE o.id IS NOT NULL)
         FROM meshwork.prerequisites p LEFT JOIN LATERAL (
-            SELECT o.id, o.state FROM meshwork.job_states o WHERE o.id = p.other AND o.seq < s.seq OFFSET 0
+            SELECT o.id, o.state FROM meshwork.state_of(p.other) o WHERE o.seq < s.seq
         ) o ON true
         WHERE p.job = s.id
     ) l

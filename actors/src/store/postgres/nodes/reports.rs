@@ -52,6 +52,7 @@ const FORGET: &str = "
         WHERE n.reaped AND n.generation > 0 AND n.seq <> {ANY_NODE} AND n.renewed_ms <= (SELECT meshwork.unix_ms() - $1)
             AND n.seq NOT IN (SELECT unnest(ARRAY(
                 SELECT unnest(ARRAY[affinity, coalesce(owner, affinity)]) FROM (SELECT DISTINCT affinity, owner FROM meshwork.job_states) s
+                UNION SELECT DISTINCT answered_by FROM meshwork.jobs WHERE answered_ms IS NOT NULL
                 UNION SELECT DISTINCT node FROM meshwork.attempt_errors
                 UNION SELECT node FROM meshwork.handler_defaults
             )))

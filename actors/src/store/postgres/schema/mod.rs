@@ -39,6 +39,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/clock.sql"),
         include_str!("functions/restore.sql"),
         include_str!("functions/views.sql"),
+        include_str!("functions/actors/receipts.sql"),
         include_str!("functions/jobs/queues.sql"),
         include_str!("functions/locks.sql"),
         include_str!("functions/caller.sql"),

@@ -55,5 +55,6 @@ DO $$ BEGIN
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer),
         meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text),
         meshwork.names_of(integer, text, text, text, integer),
-        meshwork.successor_id(uuid, bigint), meshwork.record_defaults(integer, text[], text[], bigint[]);
+        meshwork.successor_id(uuid, bigint), meshwork.record_defaults(integer, text[], text[], bigint[]),
+        meshwork.calls_of(integer[], uuid[], text[], bigint[]);
 END $$;

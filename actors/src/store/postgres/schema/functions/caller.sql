@@ -92,7 +92,7 @@ DECLARE
             -- Only the newest commits can be lost, so a deletion that is still there vouches for the writes before it.
             -- The margin covers the rounding of `deleted_ms`, and delays between the server and the node.
             WHERE meshwork.server_ms() - u.age_ms > store.deleted_ms + 5000 AND NOT EXISTS (
-                SELECT FROM meshwork.job_states s WHERE s.id = u.id AND (s.token, CASE
+                SELECT FROM meshwork.state_of(u.id) s WHERE (s.token, CASE
                     WHEN s.state <> {CLAIMED} THEN 2 WHEN s.started IS NOT NULL THEN 1 ELSE 0
                 END) >= (u.token, u.step) OFFSET 0
             )

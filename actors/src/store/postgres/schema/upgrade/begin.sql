@@ -100,7 +100,7 @@ DECLARE
         store, job, handler_defaults, job_states, mail, jobs, steps, handlers_of_sets, nodes, handlers, handler_sets, paused,
         attempt_errors, prerequisites, unsettled, limits, limit_buckets, limit_wakes, set_queues, node_reports, schedules,
         schedule_edition, census, debounced, states, holds, undo_waits, undoers, dead_undos, timers, parcels, output,
-        subscribers, provenance, successes, limit_pauses, tenant_weights
+        subscribers, provenance, successes, limit_pauses, tenant_weights, receipts
     }'::text[]) name), NULL);
     it regclass;
     began timestamptz;

@@ -50,6 +50,10 @@ BEGIN
             WHERE meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, job::text)}
         ) >= {UNREAD_SIGNALS_MAX} THEN 'full' END
     INTO outcome FROM meshwork.job_states s WHERE s.id = job;
+    IF NOT FOUND AND job IS NOT NULL THEN
+        -- It may be a receipt.
+        SELECT 'finished' INTO outcome FROM meshwork.state_of(job) s WHERE s.state = {SUCCEEDED};
+    END IF;
     -- A holder can finish between the two statements.
     IF NOT FOUND OR outcome = 'finished' AND sent_to IS NOT NULL THEN
         outcome := 'unknown';
@@ -71,7 +75,7 @@ BEGIN
     followed := meshwork.add_jobs(me, it.jobs::json, it.arguments, it.related);
     SELECT * INTO job, outcome FROM meshwork.post_with_successor(me, it, true);
     IF outcome = 'unknown' THEN
-        SELECT s.id, 'finished' INTO job, outcome FROM meshwork.job_states s WHERE s.id = (it.jobs -> 0 ->> 'id')::uuid;
+        SELECT s.id, 'finished' INTO job, outcome FROM meshwork.state_of((it.jobs -> 0 ->> 'id')::uuid) s;
         IF NOT FOUND THEN
             RAISE serialization_failure USING MESSAGE = 'the job that held a unique key finished during the insert';
         END IF;

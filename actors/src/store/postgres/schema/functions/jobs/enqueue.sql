@@ -232,7 +232,7 @@ BEGIN
     IF cardinality(named) > 0 THEN
         -- A prerequisite that has succeeded counts as such even if it is pruned before this transaction commits.
         done := CASE WHEN current_setting('transaction_isolation') = 'serializable' THEN '{}'
-            ELSE ARRAY(SELECT s.id FROM meshwork.job_states s WHERE s.id = ANY (named) AND s.state + 0 = {SUCCEEDED}) END;
+            ELSE ARRAY(SELECT s.id FROM unnest(named) u(id), meshwork.state_of(u.id) s WHERE s.state = {SUCCEEDED}) END;
         others := (SELECT count(*) FROM unnest(named) u(id) WHERE u.id IS NULL OR u.id <> ALL (done));
     END IF;
     IF enqueue.limit_key IS NOT NULL AND inherited IS NULL AND (waits OR at_ms > unix_ms OR delay_ms > 0) IS NOT TRUE
@@ -298,7 +298,7 @@ BEGIN
         nullif(enqueue.queue, 'default'), enqueue.metadata
     ) ON CONFLICT ON CONSTRAINT jobs_pkey DO NOTHING;
     IF NOT FOUND THEN
-        -- The job with this id has succeeded since the check above.
+        -- The job with this id is a receipt, or has succeeded since the check above.
         DELETE FROM ONLY meshwork.job_states s WHERE s.ctid = place;
         PERFORM meshwork.check_repeat(job, enqueue.tenant, enqueue.handler, enqueue.arguments) WHERE enqueue.checks_id;
         RETURN job;

@@ -56,7 +56,7 @@ BEGIN
             id uuid, handler text, tenant text, unique_key text, expires_at_ms bigint, expires_after_ms bigint, needs_lease boolean
         )) WITH ORDINALITY u
         WHERE u.unique_key IS NOT NULL AND (me.is_live OR u.needs_lease IS NULL)
-            AND NOT EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0)
+            AND NOT EXISTS (SELECT FROM meshwork.jobs j WHERE j.id = u.id OFFSET 0)
         WINDOW of_key AS (PARTITION BY u.handler, u.tenant, u.unique_key ORDER BY u.ordinality)
     ) u LEFT JOIN LATERAL (
         SELECT s.id, meshwork.is_expired(s, me.unix_ms, me.steady_ms) FROM ONLY meshwork.job_states s

@@ -59,7 +59,7 @@ BEGIN
 END $$;
 
 -- Writes the rows of the jobs, the nth one with the stamp `first_stamp + nth`. A job that needs a lease is skipped if the
--- caller has none. If a job with the same id succeeds during the statement, the primary key of `jobs` fails it, and the node
+-- caller has none. If a job with the same id is stored and succeeds during the statement, the primary key of `jobs` fails it, and the node
 -- tries again.
 CREATE OR REPLACE FUNCTION meshwork.insert_jobs(
     me meshwork.caller, first_stamp bigint, new_jobs json, all_arguments text[], INOUT it meshwork.insertion
@@ -117,7 +117,7 @@ BEGIN
                     AND (it.closed IS NULL OR NOT it.closed ?| meshwork.labels_of(u.limit_key, u.tenant, u.queue, u.handler))
                     AS is_claimed OFFSET 0
             ) mine
-        WHERE NOT EXISTS (SELECT FROM meshwork.successes d WHERE d.id = u.id OFFSET 0)
+        WHERE NOT EXISTS (SELECT FROM meshwork.jobs d WHERE d.id = u.id OFFSET 0)
         ON CONFLICT DO NOTHING
         RETURNING s.stamp - first_stamp AS nth, s.token,
             (CASE WHEN s.started IS NOT NULL THEN 3 WHEN s.state = {CLAIMED} THEN 2 ELSE 1 END)::smallint AS outcome
@@ -167,7 +167,7 @@ BEGIN
         ), j.queue, me.node, j.priority, j.tenant, {CLAIMED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, me.node,
         CASE WHEN starts THEN new_stamp END, starts::integer, is_child, me.unix_ms
     WHERE me.is_live AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND coalesce(j.queue, 'default') <> ALL (me.paused)
-        AND NOT EXISTS (SELECT FROM meshwork.successes d WHERE d.id = j.id)
+        AND NOT EXISTS (SELECT FROM meshwork.jobs d WHERE d.id = j.id)
     ON CONFLICT (id) DO NOTHING;
     IF NOT FOUND THEN
         RETURN NULL;
@@ -193,9 +193,7 @@ BEGIN
     FROM ROWS FROM (json_to_recordset(new_jobs) AS (
         id uuid, handler text, tenant text, unique_key text, origin text, enqueued_ms bigint, needs_lease boolean
     )) WITH ORDINALITY u
-    LEFT JOIN LATERAL (
-        SELECT s.*, s.stamp - first_stamp AS nth FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0
-    ) s ON true
+    LEFT JOIN LATERAL (SELECT s.*, s.stamp - first_stamp AS nth FROM meshwork.state_of(u.id) s) s ON true
     LEFT JOIN LATERAL (
         SELECT h.id FROM ONLY meshwork.job_states h
         WHERE h.unique_of = u.handler AND h.tenant = u.tenant AND h.unique_key = u.unique_key

@@ -68,7 +68,7 @@ BEGIN
             SELECT s.xmin::text::bigint # coalesce(CASE WHEN s.has_output THEN (
                 SELECT o.next_offset << 32 FROM meshwork.output o WHERE o.job = s.id ORDER BY o.next_offset DESC LIMIT 1
             ) END, 0) FROM meshwork.job_states s WHERE s.id = u.id
-        ), 0) FROM unnest(ids) WITH ORDINALITY u(id, nth) ORDER BY u.nth
+        ), (SELECT j.xmin::text::bigint FROM meshwork.jobs j WHERE j.id = u.id), 0) FROM unnest(ids) WITH ORDINALITY u(id, nth) ORDER BY u.nth
     );
 END $$;
 

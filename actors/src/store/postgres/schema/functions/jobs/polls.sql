@@ -36,8 +36,11 @@ DECLARE
     settings text := set_config('lock_timeout', lock_ms::text, true);
 BEGIN
     RETURN QUERY SELECT f.* FROM unnest(ids) WITH ORDINALITY u(id, nth) CROSS JOIN LATERAL (
+        -- `state_of` would set up every column, which makes this a fifth slower.
         SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause, s.progress
-        FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0
+        FROM meshwork.job_states s WHERE s.id = u.id
+        UNION ALL SELECT s.id, s.state, false, s.attempts, s.error, s.result, s.cause, s.progress
+        FROM meshwork.receipts s WHERE s.id = u.id LIMIT 1
     ) f ORDER BY u.nth;
 END $$;
 

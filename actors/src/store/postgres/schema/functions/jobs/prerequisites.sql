@@ -8,6 +8,7 @@
 CREATE OR REPLACE FUNCTION meshwork.note_links(INOUT jobs uuid[], INOUT nths integer[], others uuid[], OUT finished uuid[])
 LANGUAGE plpgsql AS $$
 BEGIN
+    PERFORM meshwork.expand_receipts(others);
     WITH held AS MATERIALIZED (
         SELECT u.job, u.nth, s.id, s.state FROM unnest(jobs, nths, others) u(job, nth, other)
         CROSS JOIN LATERAL (
@@ -27,8 +28,8 @@ BEGIN
     SELECT array_agg(DISTINCT h.id) INTO finished FROM held h WHERE h.state IN ({FINISHED});
     SELECT array_agg(u.job), array_agg(u.nth) INTO jobs, nths
         FROM unnest(jobs, nths, others) u(job, nth, other) WHERE NOT EXISTS (
-            SELECT FROM meshwork.job_states s
-            WHERE s.id = u.other AND s.seq < (SELECT m.seq FROM meshwork.job_states m WHERE m.id = u.job) OFFSET 0
+            SELECT FROM meshwork.state_of(u.other) s
+            WHERE s.seq < (SELECT m.seq FROM meshwork.job_states m WHERE m.id = u.job) OFFSET 0
         );
     -- These prerequisites had succeeded when they were named, and have been deleted since.
     UPDATE meshwork.prerequisites p SET is_noted = true FROM unnest(jobs, nths) u(job, nth)

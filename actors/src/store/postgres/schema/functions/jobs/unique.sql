@@ -8,7 +8,7 @@ DECLARE
     clock record := meshwork.clock();
     holder record;
 BEGIN
-    IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = job) THEN
+    IF EXISTS (SELECT FROM meshwork.state_of(job)) THEN
         RETURN job;
     END IF;
     SELECT s.id, meshwork.is_expired(s, clock.unix_ms, clock.steady_ms) INTO holder FROM ONLY meshwork.job_states s
@@ -108,7 +108,7 @@ DECLARE
             WHEN strpos(first.arguments || its_arguments, '\u0000') > 0 THEN 'other arguments'
             WHEN first.arguments::jsonb <> its_arguments::jsonb THEN 'other arguments'
         END
-        FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = job,
+        FROM meshwork.jobs j, meshwork.state_of(job) s,
             LATERAL (SELECT CASE WHEN s.fresh_run > 1 THEN j.first_arguments ELSE j.arguments END) first(arguments)
         WHERE j.id = job
     );
