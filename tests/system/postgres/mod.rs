@@ -30,6 +30,7 @@ mod overlaps;
 mod overview;
 mod periodic;
 mod plans;
+mod receipts;
 mod registration;
 mod relay;
 mod released;

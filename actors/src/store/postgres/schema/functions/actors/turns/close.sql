@@ -4,7 +4,7 @@
 -- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict', 'interrupted' or the id of a
 -- full receiver. The write of the state is the last check, so a refused turn has changed nothing.
 
--- Writes the new states. A turn whose state has changed since it was checked is refused.
+-- Writes the new states. A turn whose state has changed since it was read is refused.
 CREATE OR REPLACE FUNCTION meshwork.write_states(
     tenants text[], keys text[], knowns bigint[], versions bigint[], records text[], INOUT verdicts text[]
 ) LANGUAGE plpgsql AS $$
@@ -39,18 +39,18 @@ BEGIN
     END LOOP;
 END $$;
 
--- Names the ten texts and the ten numbers of each call. The planner inlines this function.
+-- Names the nine texts and the nine numbers of each call. The planner inlines this function.
 CREATE OR REPLACE FUNCTION meshwork.calls_of(turns integer[], ids uuid[], texts text[], numbers bigint[]) RETURNS TABLE (
     turn integer, id uuid,
-    handler text, tenant text, key text, serial_key text, origin text, queue text, trace text, metadata text, arguments text, result text,
-    pinned boolean, priority bigint, max_attempts bigint, enqueued_ms bigint, run_at_ms bigint, delay_ms bigint, backoff_ms bigint,
+    handler text, tenant text, key text, origin text, queue text, trace text, metadata text, arguments text, result text,
+    priority bigint, max_attempts bigint, enqueued_ms bigint, run_at_ms bigint, delay_ms bigint, backoff_ms bigint,
     backoff_max_ms bigint, timeout_ms bigint, ran_ms bigint
 ) LANGUAGE sql IMMUTABLE AS $$
-    SELECT turns[n / 10 + 1], ids[n / 10 + 1],
-        texts[n], texts[n + 1], texts[n + 2], texts[n + 3], texts[n + 4], texts[n + 5], texts[n + 6], texts[n + 7], texts[n + 8], texts[n + 9],
-        numbers[n] = 1, numbers[n + 1], numbers[n + 2], numbers[n + 3], numbers[n + 4], numbers[n + 5], numbers[n + 6],
-        numbers[n + 7], numbers[n + 8], numbers[n + 9]
-    FROM generate_series(1, cardinality(texts), 10) n
+    SELECT turns[n / 9 + 1], ids[n / 9 + 1],
+        texts[n], texts[n + 1], texts[n + 2], texts[n + 3], texts[n + 4], texts[n + 5], texts[n + 6], texts[n + 7], texts[n + 8],
+        numbers[n], numbers[n + 1], numbers[n + 2], numbers[n + 3], numbers[n + 4], numbers[n + 5], numbers[n + 6],
+        numbers[n + 7], numbers[n + 8]
+    FROM generate_series(1, cardinality(texts), 9) n
 $$;
 
 -- Decides the turns that are 'timed': the actor must have as many timers as its host believes, and none that was due
@@ -64,6 +64,19 @@ BEGIN
             SELECT count(*) <> unreads[turn] OR min(t.due_ms) <= me.steady_ms - waits_ms[turn]
             FROM meshwork.timers_of(tenants[turn], keys[turn], me.unix_ms, me.steady_ms) t
         ) THEN 'conflict' ELSE 'done' END FROM generate_subscripts(keys, 1) turn
+    );
+END $$;
+
+-- Refuses the turns whose state is not the one that they have read. This has to follow the check for stored messages, or
+-- a message that finishes between the two would escape both.
+CREATE OR REPLACE FUNCTION meshwork.check_versions(tenants text[], keys text[], knowns bigint[], verdicts text[])
+RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT CASE WHEN verdicts[turn] = 'done'
+            AND knowns[turn] <> coalesce((SELECT a.version FROM meshwork.states a WHERE a.tenant = tenants[turn] AND a.key = keys[turn]), 0)
+            THEN 'conflict' ELSE verdicts[turn] END
+        FROM generate_subscripts(keys, 1) turn
     );
 END $$;
 
@@ -83,29 +96,20 @@ BEGIN
     END LOOP;
 END $$;
 
--- Inserts calls as jobs that have succeeded. If another transaction has taken an id since the check, the primary key of
--- `jobs` fails the request, and its repeat declines that turn.
+-- Inserts the receipts of calls. If another transaction has taken an id since the check, the primary key of `jobs` fails
+-- the request, and its repeat declines that turn. A named queue gets its lane, which records that the queue was used.
 CREATE OR REPLACE FUNCTION meshwork.insert_calls(
     me meshwork.caller, verdicts text[], turns integer[], ids uuid[], texts text[], numbers bigint[]
 ) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO meshwork.successes (
-        id, seq, has_key, is_message, stamp, queue, affinity, owner, priority, tenant, serial_key, state, due_by, due_ms, token, attempts,
-        started_ms, ran_ms, finished_ms, result, handler
-    )
-    SELECT u.id, nextval('meshwork.job_states_seq_seq'), u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, 0, u.queue, me.node, me.node, u.priority, u.tenant, u.serial_key,
-        {SUCCEEDED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, 1, me.unix_ms - u.ran_ms, u.ran_ms, me.unix_ms, u.result,
-        coalesce(
-            (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
-            meshwork.lane(u.handler, coalesce(u.queue, 'default'))
-        )
-    FROM meshwork.calls_of(turns, ids, texts, numbers) u WHERE verdicts[u.turn] = 'done';
     INSERT INTO meshwork.jobs (
         id, handler, arguments, key, tenant, priority, run_at_ms, delay_ms, max_attempts, pinned, origin, enqueued_ms,
-        backoff_ms, backoff_max_ms, timeout_ms, trace, queue, metadata
+        backoff_ms, backoff_max_ms, timeout_ms, trace, queue, metadata, answered_ms, answered_by, answered_in_ms, answer
     )
-    SELECT u.id, u.handler, u.arguments, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts, u.pinned, u.origin,
-        u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms, u.trace, u.queue, u.metadata
+    SELECT u.id, u.handler, u.arguments, u.key, u.tenant, u.priority, u.run_at_ms, u.delay_ms, u.max_attempts, true, u.origin,
+        u.enqueued_ms, u.backoff_ms, u.backoff_max_ms, u.timeout_ms, u.trace,
+        CASE WHEN u.queue IS NOT NULL AND meshwork.lane(u.handler, u.queue) IS NOT NULL THEN u.queue END,
+        u.metadata, me.unix_ms, me.node, u.ran_ms, u.result
     FROM meshwork.calls_of(turns, ids, texts, numbers) u WHERE verdicts[u.turn] = 'done';
     RETURN FOUND;
 END $$;
@@ -186,8 +190,6 @@ BEGIN
         SELECT CASE
             WHEN turn = ANY (ARRAY(SELECT call_turns[unnest(array_positions(call_ids, j.id))] FROM meshwork.jobs j WHERE j.id = ANY (call_ids)))
                 THEN 'declined'
-            WHEN knowns[turn] <> coalesce((SELECT a.version FROM meshwork.states a WHERE a.tenant = tenants[turn] AND a.key = keys[turn]), 0)
-                THEN 'conflict'
             WHEN unreads[turn] IS NULL THEN 'done'
             WHEN EXISTS (
                 SELECT FROM ONLY meshwork.job_states s WHERE s.tenant = tenants[turn] AND s.serial_key = keys[turn] AND s.state IN ({UNFINISHED}) OFFSET 0
@@ -198,6 +200,10 @@ BEGIN
     );
     IF 'timed' = ANY (verdicts) THEN
         verdicts := meshwork.check_timers(me, tenants, keys, unreads, waits_ms, verdicts);
+    END IF;
+    -- The write of a record checks its version too, but comes after the checks of effects, whose refusals rank lower.
+    IF has_effects OR (0 <> ALL (versions)) IS NOT TRUE THEN
+        verdicts := meshwork.check_versions(tenants, keys, knowns, verdicts);
     END IF;
     IF me.limit_scopes & {KEYLESS_LIMITS} > 0 OR cardinality(me.paused) > 0 THEN
         verdicts := meshwork.check_restrictions(me, call_turns, call_texts, verdicts);
