@@ -191,6 +191,26 @@ async fn scan_for_a_rare_tenant_reads_no_job_of_other_tenants() {
 }
 
 #[test_macros::actix]
+async fn erasure_removes_the_error_of_its_tenant_from_the_report_of_a_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let erase = async |database: Database| {
+        let fail =
+            async |Echo(marker), _: JobContext| Err::<String, _>(JobError::permanent(marker));
+        let mesh = Mesh::builder("a").store(database.store()).job(fail).start().await.unwrap();
+        let reported = async || mesh.nodes().await.unwrap().remove(0).last_error;
+        mesh.call(Enqueue::new(&Echo("secret of acme".into())).tenant("acme")).await.unwrap_err();
+        eventually("the node reports the error", async || reported().await.is_some()).await;
+        mesh.erase_tenant(&"zeta".parse().unwrap()).await.unwrap();
+        assert_eq!(reported().await.as_deref(), Some("echo: secret of acme"));
+        mesh.erase_tenant(&"acme".parse().unwrap()).await.unwrap();
+        assert_eq!(reported().await, None);
+        assert_eq!(database.dump().filter(|dump| dump.contains("secret of acme")), None);
+        mesh.shutdown(Duration::ZERO).await;
+    };
+    futures_util::future::join_all(Database::all(&folder).map(erase)).await;
+}
+
+#[test_macros::actix]
 async fn erasure_leaves_nothing_of_its_tenant_and_runs_no_compensation() {
     let folder = tempfile::tempdir().unwrap();
     for database in Database::all(&folder) {

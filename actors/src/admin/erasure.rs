@@ -12,8 +12,9 @@ use meshwork_protocol::store::erasure::{self, ERASURES_MAX, EraseError, Erased, 
 use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
 use meshwork_protocol::store::jobs::schedules::Swapped;
 use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
+use meshwork_protocol::store::nodes::reports::NodeState;
 use meshwork_protocol::store::{
-    BulkAction, Delete, JobQuery, Leases, ReadSchedules, StoreError, StoreResult,
+    BulkAction, Delete, JobQuery, Leases, ListNodes, ReadSchedules, StoreError, StoreResult,
 };
 
 use super::Admin;
@@ -83,6 +84,7 @@ impl Admin<'_> {
         pass.schedules().await?;
         pass.jobs().await?;
         pass.actors().await?;
+        pass.reports().await?;
         let is_wanted = pass.is_wanted().await?;
         if is_wanted && pass.has_found {
             return Ok(false);
@@ -99,6 +101,17 @@ impl Admin<'_> {
         Ok(!pass.is_wanted().await?)
     }
 
+    /// Returns whether the store has any job of the tenant.
+    pub async fn has_jobs_of(self, tenant: &Tenant) -> StoreResult<bool> {
+        let mut pages = self.pages(jobs_of(tenant));
+        while let Some(hits) = pages.next(1).await? {
+            if !hits.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     async fn edit_erasures(self, edit: &(dyn Fn(&mut Erasures) + Sync)) -> StoreResult<()> {
         for _ in 0..TRIES_MAX {
             let old = self.state(erasure::key()).await?;
@@ -111,6 +124,12 @@ impl Admin<'_> {
         }
         Err(StoreError::Busy("other processes keep erasing tenants".into()))
     }
+}
+
+fn jobs_of(tenant: &Tenant) -> JobQuery {
+    let mut query = JobQuery::default();
+    query.tenant = Some(tenant.clone());
+    query
 }
 
 impl Pass<'_> {
@@ -140,9 +159,7 @@ impl Pass<'_> {
     }
 
     async fn jobs(&mut self) -> StoreResult<()> {
-        let mut query = JobQuery::default();
-        query.tenant = Some(self.tenant.clone());
-        let mut pages = self.admin.pages(query);
+        let mut pages = self.admin.pages(jobs_of(self.tenant));
         while let Some(hits) = pages.next(BULK_STEP_MAX).await? {
             self.has_found |= !hits.is_empty();
             if !self.is_wanted().await? {
@@ -162,6 +179,16 @@ impl Pass<'_> {
                 sleep(pause_after(began.elapsed())).await;
             }
         }
+        Ok(())
+    }
+
+    /// Looks for the tenant's errors in the nodes' reports. A node removes such an error once the
+    /// tenant's jobs are gone, and an unreachable node's report is deleted with its lease.
+    async fn reports(&mut self) -> StoreResult<()> {
+        let nodes = self.admin.store.call(ListNodes).await?;
+        self.has_found |= nodes.iter().any(|it| {
+            it.state != NodeState::Unreachable && it.last_error_tenant.as_ref() == Some(self.tenant)
+        });
         Ok(())
     }
 

@@ -28,7 +28,7 @@ impl FailedTries {
         let (handler, queue) = (spec.handler.as_str(), spec.terms.queue.as_ref());
         metrics.jobs_retried.increment();
         metrics.history().update(handler, queue_name(queue), |it| it.observe(ran, true));
-        metrics.attempts().failed(queue, &spec.handler, error, unix_ms());
+        metrics.attempts().failed(queue, (&spec.tenant, &spec.handler), error, unix_ms());
         metrics.jobs().tenants.row(spec.tenant.as_str()).failed += 1;
         metrics.jobs().handlers.row(handler).failed += 1;
         let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);

@@ -127,7 +127,8 @@ pub(crate) fn ended(
     if matches!(recorded, Some(Recorded::Succeeded(_))) {
         metrics.attempts().succeeded(queue);
     } else if has_failed {
-        metrics.attempts().failed(queue, &job.handler, error.unwrap_or_default(), unix_ms());
+        let error = error.unwrap_or_default();
+        metrics.attempts().failed(queue, (&job.tenant, &job.handler), error, unix_ms());
     } else {
         metrics.attempts().moved(queue);
     }

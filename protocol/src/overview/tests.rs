@@ -45,6 +45,7 @@ fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
         drain_limit_ms: None,
         last_error: None,
         last_error_ms: None,
+        last_error_tenant: None,
         reported_ms: None,
         queues: vec![QueueRates {
             queue: "mail".parse().unwrap(),

@@ -3,7 +3,7 @@
 use indexmap::IndexMap;
 
 use super::{AttemptCounts, LastError, REPORT_ERROR_BYTES_MAX};
-use crate::id::{HandlerName, QueueName};
+use crate::id::{HandlerName, QueueName, Tenant};
 
 /// The maximum number of queues that are counted separately between two reports. The table starts
 /// empty each time, so an unused queue does not keep its entry.
@@ -35,14 +35,16 @@ impl RecentAttempts {
     pub fn failed(
         &mut self,
         queue: Option<&QueueName>,
-        handler: &HandlerName,
+        (tenant, handler): (&Tenant, &HandlerName),
         error: &str,
         at_ms: u64,
     ) {
         self.count(queue, AttemptCounts { succeeded: 0, failed: 1 });
         let beginning = &error[..error.floor_char_boundary(REPORT_ERROR_BYTES_MAX)];
         let more = if beginning.len() < error.len() { "…" } else { "" };
-        self.last_error = Some(LastError { at_ms, text: format!("{handler}: {beginning}{more}") });
+        let text = format!("{handler}: {beginning}{more}");
+        let tenant = (*tenant != Tenant::default_tenant()).then(|| tenant.clone());
+        self.last_error = Some(LastError { at_ms, text, tenant });
     }
 
     fn count(&mut self, queue: Option<&QueueName>, attempt: AttemptCounts) {
@@ -74,8 +76,9 @@ mod tests {
     #[test]
     fn a_long_error_is_truncated_between_characters() {
         let mut attempts = RecentAttempts::default();
-        attempts.failed(None, &"mail".parse().unwrap(), &format!("x{}", "é".repeat(500)), 7);
+        let (tenant, handler) = (Tenant::default_tenant(), "mail".parse().unwrap());
+        attempts.failed(None, (&tenant, &handler), &format!("x{}", "é".repeat(500)), 7);
         let text = format!("mail: x{}…", "é".repeat(149));
-        assert_eq!(attempts.last_error, Some(LastError { at_ms: 7, text }));
+        assert_eq!(attempts.last_error, Some(LastError { at_ms: 7, text, tenant: None }));
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::attempts::RecentAttempts;
 pub use self::reporter::{Observed, Reporter};
-use crate::id::{NodeId, QueueName};
+use crate::id::{NodeId, QueueName, Tenant};
 use crate::job::obstacle::Exclusion;
 use crate::wire::survey::JobScope;
 
@@ -113,4 +113,7 @@ pub struct LastError {
     pub at_ms: u64,
     /// The name of the handler, a colon, and the beginning of the error.
     pub text: String,
+    /// The job's tenant, unless that is the default one, which cannot be erased.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Tenant>,
 }

@@ -11,7 +11,7 @@ use super::{
     REPORT_EXCLUSIONS_MAX, REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX, REPORT_UNLINKED_MAX,
     RecentAttempts,
 };
-use crate::id::{Generation, NodeId, QueueName};
+use crate::id::{Generation, NodeId, QueueName, Tenant};
 use crate::job::obstacle::Exclusion;
 use crate::job::queue::queue_name;
 use crate::sort::{IntoSorted, OrderBy};
@@ -21,8 +21,7 @@ use crate::wire::survey::JobScope;
 /// The time between the reports of a node that has just started, so that its rates appear at once.
 const FIRST_REPORTS_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a report repeats the last error. Its text can hold a customer's data, which must not stay in
-/// the store after the customer was erased.
+/// How long a report repeats the last error.
 const LAST_ERROR_KEPT: Duration = Duration::from_secs(300);
 
 /// The state of a node at one moment.
@@ -42,6 +41,8 @@ pub struct Observed {
     pub links: u32,
     /// The live peers that are unlinked.
     pub unlinked: Vec<NodeId>,
+    /// Whether the [tenant of the last error](Reporter::error_tenant) has no job left.
+    pub is_error_erased: bool,
 }
 
 /// Builds the reports of one node.
@@ -79,6 +80,13 @@ impl Reporter {
         }
     }
 
+    /// Returns the tenant whose error the next report would have. An error can hold a customer's
+    /// data, so it is reported only while its tenant has a job, and an erasure waits until it is gone.
+    pub fn error_tenant<'a>(&'a self, attempts: &'a RecentAttempts) -> Option<&'a Tenant> {
+        let kept = self.last_error.as_ref().map(|(_, error)| error);
+        attempts.last_error.as_ref().or(kept)?.tenant.as_ref()
+    }
+
     /// Returns the report to write, or `None` if the stored one is still right.
     ///
     /// A report with non-zero rates is written even if it is unchanged, because readers scale the
@@ -92,9 +100,10 @@ impl Reporter {
             mut exclusions,
             links,
             mut unlinked,
+            is_error_erased,
         } = observed;
         self.last_error = attempts.last_error.take().map(|it| (now, it)).or(self.last_error.take());
-        self.last_error.take_if(|(at, _)| *at + LAST_ERROR_KEPT <= now);
+        self.last_error.take_if(|(at, _)| is_error_erased || *at + LAST_ERROR_KEPT <= now);
         self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
         // Allow half of the shortest period as slack, because timers fire late.
         let oldest = now - (RATE_WINDOW + FIRST_REPORTS_EVERY / 2);
@@ -268,11 +277,11 @@ mod tests {
     #[test]
     fn a_report_names_the_busiest_queues_and_keeps_the_last_error_for_a_time() {
         let queue = |n: usize| QueueName::new(format!("{n:064}")).unwrap();
-        let handler = "h".repeat(64).parse().unwrap();
+        let (tenant, handler) = ("t".repeat(64).parse().unwrap(), "h".repeat(64).parse().unwrap());
         let scope = JobScope::new("h".repeat(64).parse().unwrap(), "t".repeat(64).parse().ok());
         let mut observed = Observed { quarantined: vec![scope; 99], ..Observed::default() };
         for n in (0..1_000).chain(900..964) {
-            observed.attempts.failed(Some(&queue(n)), &handler, &"x".repeat(4_096), 7);
+            observed.attempts.failed(Some(&queue(n)), (&tenant, &handler), &"x".repeat(4_096), 7);
         }
         let mut node = Node::new();
         let report = node.observe(observed).unwrap();

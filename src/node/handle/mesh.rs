@@ -222,7 +222,7 @@ impl Mesh {
             wired.retention,
         );
         let progress = progress::write(started.progress, wired.progress);
-        let report = report::publish(started.lease_term, drain_limit, wired.report);
+        let report = report::publish(started.lease_term, drain_limit, store.clone(), wired.report);
         let tasks: [LocalBoxFuture<'static, ()>; 6] = [
             Box::pin(prune),
             Box::pin(erase),

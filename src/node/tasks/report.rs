@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use meshwork_actors::admin::Admin;
 use meshwork_actors::jobs::messages::{ReadExclusions, ReadQuarantined};
 use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::report::{Observed, Reporter};
 use meshwork_protocol::store::{StoreError, WriteReport};
 
@@ -15,6 +17,7 @@ use crate::wiring::node::ReportRecipients;
 pub(crate) async fn publish(
     lease_term: Duration,
     drain_limit: Duration,
+    store: StoreHandle,
     recipients: ReportRecipients,
 ) {
     let ReportRecipients { write, quarantined, exclusions, identity, table, load, metrics } =
@@ -41,8 +44,20 @@ pub(crate) async fn publish(
             .present()
             .filter(|it| it.id != owner.node && !known.is_unlinked(&it.id))
             .count() as u32;
-        let observed =
-            Observed { generation, links, unlinked, attempts, running, quarantined, exclusions };
+        let is_error_erased = match reporter.error_tenant(&attempts) {
+            Some(tenant) => Admin::new(&store, None).has_jobs_of(tenant).await == Ok(false),
+            None => false,
+        };
+        let observed = Observed {
+            generation,
+            links,
+            unlinked,
+            attempts,
+            running,
+            quarantined,
+            exclusions,
+            is_error_erased,
+        };
         if let Some(report) = reporter.observe(Clock.now(), observed) {
             match write.call(WriteReport { owner, report: report.to_json() }).await {
                 Ok(()) => reporter.written(generation, report),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::recovery::LeaseEnd;
 use crate::bounds::LEASE_TERM_DEFAULT;
-use crate::id::{Generation, NodeId, Owner, QueueName};
+use crate::id::{Generation, NodeId, Owner, QueueName, Tenant};
 use crate::job::obstacle::Exclusion;
 use crate::member::{Member, MemberState};
 use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
@@ -139,6 +139,10 @@ pub struct NodeStatus {
     #[doc(hidden)]
     #[serde(skip)]
     pub drain_limit_ms: Option<u64>,
+    /// The tenant of the attempt in `last_error`, unless that is the default one.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub last_error_tenant: Option<Tenant>,
     /// The jobs that the node does not start for now.
     #[doc(hidden)]
     #[serde(skip)]
@@ -260,6 +264,7 @@ impl NodeRow<'_> {
             failed_per_s: per_s(counts.failed),
             failed: (weight * counts.failed as f64) as u64,
         });
+        let last_error_tenant = report.last_error.as_ref().and_then(|it| it.tenant.clone());
         let (last_error, last_error_ms) = report.last_error.map(|it| (it.text, it.at_ms)).unzip();
         NodeStatus {
             node: self.owner.node,
@@ -273,6 +278,7 @@ impl NodeRow<'_> {
             quarantined: report.quarantined.iter().map(describe).collect(),
             last_error,
             last_error_ms,
+            last_error_tenant,
             reported_ms,
             queues: queues.collect(),
             moving: report.moving,

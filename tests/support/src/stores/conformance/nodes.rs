@@ -30,7 +30,11 @@ fn report() -> NodeReport {
         moving: None,
         links: Some(1),
         unlinked: vec!["b".parse().unwrap()],
-        last_error: Some(LastError { at_ms: 7, text: "mail: meshwork.jobs \0 é'".into() }),
+        last_error: Some(LastError {
+            at_ms: 7,
+            text: "mail: meshwork.jobs \0 é'".into(),
+            tenant: None,
+        }),
     }
 }
 
