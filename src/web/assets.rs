@@ -46,6 +46,7 @@ pub(super) const ASSETS: &[Asset] = &[
     asset!("app/client.js"),
     asset!("app/controls.js"),
     asset!("app/dialog.js"),
+    asset!("app/erasures.js"),
     asset!("app/exact.js"),
     asset!("app/filter.js"),
     asset!("app/find.js"),

@@ -96,6 +96,22 @@ async fn weight_is_set_and_removed() {
 }
 
 #[test_macros::actix]
+async fn tenant_is_erased() {
+    let mesh = node("a").start().await.unwrap();
+    let acme = "acme".parse().unwrap();
+    mesh.set_tenant_weight(&acme, 3).await.unwrap();
+    let (tab, _page) = open(&mesh).await;
+    tab.view("limits").await;
+    tab.shows("#weight-list", "acme3").await;
+    tab.shows("#erasure-list", "No tenant is being erased").await;
+    tab.press("#erasure-list .bar button").await;
+    tab.write("dialog [name=tenant]", "acme").await;
+    tab.shows("#weight-list", "No stored weights").await;
+    assert_eq!(mesh.tenant_weights().await.unwrap(), []);
+    tab.close().await;
+}
+
+#[test_macros::actix]
 async fn schedules_are_triggered_paused_resumed_and_removed() {
     let mesh = node("a").start().await.unwrap();
     let leap_days = Schedule::cron("0 0 29 2 *").unwrap();

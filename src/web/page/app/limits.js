@@ -1,5 +1,6 @@
-// The view of mesh-wide limits, pauses and weights.
+// The view of mesh-wide limits, pauses, weights and erasures.
 
+import { Erasures } from "./erasures.js";
 import { addLimit, addPause, editLimit, endPause, period, removeLimit } from "./limit-form.js";
 import { Card, loaded } from "./parts.js";
 import { Fragment, h } from "./preact.js";
@@ -94,5 +95,6 @@ export function LimitsView({ route: { params } }) {
       key: (it) => `${it.scope} ${it.name}`,
       empty: "No tenant or limit key is paused.",
     })),
-    h(Weights, { after: params.after }));
+    h(Weights, { after: params.after }),
+    h(Erasures, null));
 }
