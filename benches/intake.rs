@@ -39,9 +39,9 @@ const WORKLOADS: [(&str, Workload); 6] = [
     ("python_2", |binary, folder| {
         python(binary, folder, 40_000, ["--worker-count=2", "--slots=2"])
     }),
-    // With fewer workers than slots, each job waits for the commit of its own start.
+    // With fewer workers than slots, as by default, the handler has a concurrency limit.
     ("python_capped", |binary, folder| {
-        python(binary, folder, 2_000, ["--worker-count=1", "--slots=2"])
+        python(binary, folder, 40_000, ["--worker-count=1", "--slots=2"])
     }),
 ];
 

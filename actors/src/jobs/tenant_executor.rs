@@ -492,8 +492,7 @@ impl Carrier for TenantExecutor {
             self.recipients.events.do_send(JobEvents(std::mem::take(&mut self.events)));
         }
         let executor = self.driver.machine();
-        let (in_hand, service_us) = (executor.in_hand(), executor.service_us());
-        self.setup.load.set_executor(in_hand, executor.slots(), service_us);
+        self.setup.load.set_executor(executor.load(), executor.slots(), executor.service_us());
     }
 }
 

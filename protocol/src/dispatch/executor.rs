@@ -20,7 +20,8 @@
 //! another. Jobs that are stalled there do not count against the slots, so other jobs can run in
 //! their place.
 //!
-//! A job of a blocking handler gets a slot only together with a thread (`threads.rs`).
+//! A job of a blocking handler gets a slot only together with a thread (`threads.rs`), and a job
+//! of a handler with a concurrency limit only together with a permit (`caps.rs`).
 //!
 //! Job duration is estimated from finished jobs. When long jobs follow short ones, the estimate is
 //! too low, and more jobs are started than can run soon. The extra starts are undone. Other nodes
@@ -30,6 +31,7 @@
 //! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled, or flows
 //! that wait in memory (`residents.rs`).
 
+mod caps;
 mod chunks;
 mod effect;
 mod exclusive_runs;
@@ -49,6 +51,7 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 
+use self::caps::{AtCap, Cap};
 use self::chunks::Chunks;
 pub use self::chunks::{ChunkPosition, ChunkRule};
 pub use self::effect::{Effect, FinishOutcome, Input};
@@ -103,6 +106,7 @@ struct TrackedJob {
     is_limited: bool,
     is_contended: bool,
     needs_thread: bool,
+    at_cap: Option<AtCap>,
     /// Whether the completion is sent together with a claim for the jobs that it unblocks.
     is_handed_over: bool,
     /// Whether the job's credit has already been returned.
@@ -183,6 +187,8 @@ pub struct Executor {
     residents: Residents,
     shards: Shards,
     threads: Threads,
+    /// Entries are never removed, so their indexes are stable.
+    caps: IndexMap<HandlerName, Cap>,
     /// The pairs of tenant and handler that were last reported to the dispatcher as blocking a
     /// thread.
     held_up: BlockedKinds,
@@ -209,6 +215,7 @@ impl Executor {
             credits: CreditLine::new(config.slots),
             shards: Shards::new(config.shards),
             threads: Threads::default(),
+            caps: IndexMap::new(),
             held_up: BlockedKinds::new(),
             config,
             jobs: BTreeMap::new(),
@@ -251,8 +258,13 @@ impl Executor {
         self.in_hand
     }
 
-    /// Returns how many of the `in_hand` jobs hold no credit because a blocked shard has stalled
-    /// them.
+    /// Returns how many of the `in_hand` jobs have a slot or could use one.
+    pub fn load(&self) -> usize {
+        self.in_hand - self.queued_at_caps()
+    }
+
+    /// Returns how many of the `in_hand` jobs hold no credit, because a blocked shard has stalled
+    /// them or they wait for a permit.
     pub fn held_up(&self) -> usize {
         let is_in_hand = |held: &&TrackedJob| {
             !matches!(held.phase, JobPhase::Recording { .. } | JobPhase::Returning)
@@ -388,6 +400,7 @@ impl Executor {
             is_limited,
             is_contended,
             needs_thread,
+            cap,
         } = assignment;
         job.end_retries_after(self.config.policies.get(&job.spec.handler).and_then(|it| it.period));
         self.credits.take_again(usize::from(is_bearer && !has_credit));
@@ -410,6 +423,7 @@ impl Executor {
             is_limited,
             is_contended,
             needs_thread,
+            at_cap: None,
             is_handed_over: false,
             is_repaid: !is_bearer,
             is_cancelled: false,
@@ -426,6 +440,9 @@ impl Executor {
             },
         };
         self.jobs.insert(serial, held);
+        if let Some(permits) = cap {
+            self.enter_cap(serial, permits);
+        }
         serial
     }
 
@@ -455,7 +472,8 @@ impl Executor {
                 let followers = self.chunks.followers(serial);
                 let is_last = is_last_attempt(job)
                     || followers.iter().any(|it| is_last_attempt(&self.jobs[it].job));
-                if is_last && !is_urgent && !self.has_unbatched_room() {
+                let lacks_slot = || !is_urgent && !self.has_unbatched_room();
+                if is_last && (self.lacks_permit(serial) || lacks_slot()) {
                     self.deferred_until = Some(*since + self.credits.ahead_wait());
                     return;
                 }
@@ -559,6 +577,9 @@ impl Executor {
 
     /// Queues a started job for a slot. An urgent or contended one goes before the rest of its priority.
     fn make_ready(&mut self, now: Instant, serial: Serial) {
+        if self.lacks_permit(serial) {
+            return;
+        }
         let mut at = self.ready.len();
         if let Some(new) = self.jobs.get(&serial).filter(|new| new.goes_first()) {
             let is_ahead =
@@ -705,6 +726,7 @@ impl Executor {
         self.leave_chunk(serial);
         let next = self.ready.front().and_then(|it| self.jobs.get(it));
         let has_successor = next.is_some_and(|it| it.is_contended);
+        let is_permit_awaited = self.is_permit_awaited(serial);
         if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
             self.effects.extend(followers.drain(..).map(|(job, result, ran)| {
                 let (recorded, again_in, error) = (Some(Recorded::Succeeded(result)), None, None);
@@ -766,7 +788,7 @@ impl Executor {
         let (is_scarce, is_contended) = (held.job.permit == Permit::Scarce, held.is_contended);
         if is_scarce {
             self.credits.refill();
-        } else if is_contended {
+        } else if is_contended && !is_permit_awaited {
             self.credits.pass_on();
         }
         if (is_scarce && held.is_urgent || is_contended && !has_successor) && !self.closed {
@@ -1050,14 +1072,7 @@ impl Executor {
         });
         let slots = u32::try_from(self.running).unwrap_or(u32::MAX).max(1);
         self.outlasted(ran.sum::<Duration>() / slots);
-        let jobs = &self.jobs;
-        let is_late = |serial: &Serial| {
-            let held = jobs.get(serial);
-            held.is_some_and(|held| match held.phase {
-                JobPhase::Ready { since } => since + wait <= now,
-                _ => false,
-            })
-        };
+        let is_late = |it: &Serial| self.ready_since(*it).is_some_and(|since| since + wait <= now);
         let (late, ready): (VecDeque<Serial>, _) = self.ready.iter().copied().partition(is_late);
         self.ready = ready;
         self.release(late);
@@ -1170,6 +1185,7 @@ impl Executor {
             return;
         }
         self.leave_chunk(serial);
+        self.leave_cap(serial);
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let TrackedJob { is_urgent, charged_to, .. } = *held;
         let is_owed = !std::mem::replace(&mut held.is_repaid, true);
@@ -1342,7 +1358,7 @@ impl TrackedJob {
 }
 
 /// Whether the job would never run again if the node crashed after starting it.
-fn is_last_attempt(job: &ClaimedJob) -> bool {
+pub(super) fn is_last_attempt(job: &ClaimedJob) -> bool {
     job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
 }
 
@@ -1381,7 +1397,7 @@ impl Machine for Executor {
     type Effect = Effect;
 
     fn handle(&mut self, now: Instant, input: Input) {
-        self.credits.observe_slots(now, self.running, self.in_hand);
+        self.credits.observe_slots(now, self.running, self.load());
         match input {
             Input::Run(assignment) => self.run(now, assignment),
             Input::RunChunk(jobs) => self.run_chunk(now, jobs),
@@ -1442,13 +1458,14 @@ impl Machine for Executor {
             }
             Input::Flush => self.flush(now),
         }
+        self.review_caps(now);
         self.start_waiting(now);
         self.review_exclusive_run(now);
         self.review_outbox(now);
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        self.credits.observe_slots(now, self.running, self.in_hand);
+        self.credits.observe_slots(now, self.running, self.load());
         while let Some((_, serial)) = self.record_again.pop_front_if(|(at, _)| *at <= now) {
             match self.jobs.get(&serial) {
                 Some(TrackedJob { phase: JobPhase::Starting { .. }, .. }) => {
@@ -1471,6 +1488,7 @@ impl Machine for Executor {
             });
         }
         self.release_deferred(now);
+        self.review_caps(now);
         self.start_waiting(now);
         self.review_exclusive_run(now);
         if self.outbox.take_refill(now) {
@@ -1494,6 +1512,7 @@ impl Machine for Executor {
         [again, first, ends, kept, self.deferred_until, self.ahead_until(), self.outlasted_at()]
             .into_iter()
             .flatten()
+            .chain(self.caps_deadline())
             .min()
     }
 }

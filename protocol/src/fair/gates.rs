@@ -5,6 +5,9 @@
 //! job that starts and refills at a constant rate. The gate is closed while the concurrency limit
 //! is reached or the bucket is empty.
 //!
+//! The gates of the threads and of a handler's concurrency limit also admit a few short jobs *ahead*,
+//! so that nothing idles while starts are committed. The executor makes those wait, without a slot.
+//!
 //! A gate is dropped once it is back in its initial state. Memory use therefore depends only on the
 //! recently active tenants.
 //!
@@ -26,12 +29,23 @@ use crate::job::{ClaimedJob, JobSpec};
 use crate::time::ewma::ewma;
 use crate::time::{Instant, micros};
 
-/// The gate of the threads admits this much work beyond the threads, so that none idles while starts
-/// are committed. Those jobs wait in the executor, without a slot.
-const THREAD_WORK_AHEAD: Duration = Duration::from_millis(20);
+/// The amount of work that a gate admits ahead.
+const GATE_WORK_AHEAD: Duration = Duration::from_millis(20);
 
-/// The most jobs in [`THREAD_WORK_AHEAD`]. The executor steps over them to start other jobs.
-const THREAD_JOBS_AHEAD_MAX: u64 = 128;
+/// The most jobs in [`GATE_WORK_AHEAD`]. A crash costs each of them an attempt.
+const GATE_JOBS_AHEAD_MAX: u64 = 128;
+
+/// Returns how many jobs of this `duration` a gate with these `permits` admits ahead.
+fn jobs_ahead(permits: u32, duration: Option<Duration>) -> u32 {
+    let rounds = duration.map_or(0, |it| micros(GATE_WORK_AHEAD) / micros(it).max(1));
+    (rounds * u64::from(permits)).min(GATE_JOBS_AHEAD_MAX) as u32
+}
+
+/// Adds how long a job has run to a smoothed `duration`. A job that never ran may have waited too long
+/// behind a long one, so the duration is then unknown.
+fn smooth(duration: &mut Option<Duration>, ran: Option<Duration>) {
+    *duration = ran.map(|ran| duration.map_or(ran, |it| ewma(it, ran)));
+}
 
 /// By how much more than [`Reserve::age`] a job with a routing key may be newer than its tenant's
 /// oldest job, and still be claimed first by its owner. It spans a few claims under a backlog.
@@ -141,8 +155,8 @@ impl NodeGate {
 
 /// The gates of a node.
 ///
-/// Invariant: no gate exceeds its limits, provided that callers check that it is open before a job
-/// enters.
+/// Invariant: no gate exceeds its limits by more than the jobs that it admits ahead, provided that
+/// callers check that it is open before a job enters.
 #[derive(Clone, Debug, Default)]
 pub struct NodeGates {
     sharing: Sharing,
@@ -158,6 +172,8 @@ pub struct NodeGates {
     abandoned_threads: u32,
     /// The smoothed duration of blocking jobs.
     thread_time: Option<Duration>,
+    /// The smoothed duration of the jobs of each handler whose gate admits jobs ahead.
+    handler_times: IndexMap<HandlerName, Option<Duration>>,
 }
 
 impl NodeGates {
@@ -198,11 +214,21 @@ impl NodeGates {
             NodeGate::Queue(queue) => at_once(self.sharing.queues.get(queue).copied()),
             NodeGate::Threads => {
                 let usable = self.sharing.threads.saturating_sub(self.abandoned_threads);
-                let rounds = |time| micros(THREAD_WORK_AHEAD) / micros(time).max(1);
-                let ahead = self.thread_time.map_or(0, rounds) * u64::from(usable);
-                at_once(Some(usable + ahead.min(THREAD_JOBS_AHEAD_MAX) as u32))
+                at_once(Some(usable + jobs_ahead(usable, self.thread_time)))
             }
         }
+    }
+
+    /// Returns the limits at which a gate is closed. A handler's gate opens again only when half of
+    /// the jobs that it has admitted ahead are gone, so that many starts share a commit.
+    fn closing_limits(&self, gate: &NodeGate) -> Limits {
+        let mut limits = self.limits(gate);
+        if let (NodeGate::Handler(name), Some(permits)) = (gate, &mut limits.concurrency) {
+            let ahead = jobs_ahead(*permits, self.handler_times.get(name).copied().flatten());
+            let ahead = if self.is_closed(gate) { ahead.div_ceil(2) } else { ahead };
+            *permits = permits.saturating_add(ahead);
+        }
+        limits
     }
 
     /// Iterates over the job's gates that tenants share.
@@ -283,6 +309,12 @@ impl NodeGates {
         self.table.closed.contains(gate)
     }
 
+    /// Whether the gate is closed, or admits jobs only ahead.
+    pub fn is_used_up(&self, gate: &NodeGate) -> bool {
+        let inside = self.table.gates.get(gate).map_or(0, |it| it.inside);
+        self.is_closed(gate) || self.limits(gate).concurrency.is_some_and(|most| inside >= most)
+    }
+
     fn is_any_closed(&self, gates: &dyn Fn() -> [Option<NodeGate>; 2]) -> bool {
         !self.table.closed.is_empty() && gates().iter().flatten().any(|it| self.is_closed(it))
     }
@@ -338,7 +370,7 @@ impl NodeGates {
     pub fn enter(&mut self, now: Instant, tenant: &Tenant, handler: &HandlerName) {
         let [own, threads] = self.of_handler(handler);
         for gate in [self.of_tenant(tenant), own, threads].iter().flatten() {
-            let limits = self.limits(gate);
+            let limits = self.closing_limits(gate);
             self.table.change(now, gate, limits, &mut |gate| gate.enter(now, limits.rate));
         }
     }
@@ -361,12 +393,17 @@ impl NodeGates {
         self.change(now, &NodeGate::Queue(queue.cloned()), &mut Gate::leave);
     }
 
-    /// Records for how long a job that is about to [leave](Self::leave) has run. A blocking job that
-    /// never ran has waited too long for a thread, so no further ones are admitted early.
+    /// Records for how long a job that is about to [leave](Self::leave) has run, if at all.
     pub fn observe(&mut self, handler: &HandlerName, ran: Option<Duration>) {
         if self.needs_thread(handler) {
-            self.thread_time = ran.map(|ran| self.thread_time.map_or(ran, |it| ewma(it, ran)));
+            smooth(&mut self.thread_time, ran);
         }
+    }
+
+    /// Like [`observe`](Self::observe), for the handler's own gate. That gate admits jobs ahead only
+    /// if this is called, so the caller must then enforce the concurrency limit.
+    pub fn observe_capped(&mut self, handler: &HandlerName, ran: Option<Duration>) {
+        smooth(self.handler_times.entry(handler.clone()).or_default(), ran);
     }
 
     /// Sets the number of threads that still run a handler although its job has left.
@@ -376,7 +413,7 @@ impl NodeGates {
     }
 
     fn change(&mut self, now: Instant, gate: &NodeGate, change: &mut dyn FnMut(&mut Gate)) {
-        let limits = self.limits(gate);
+        let limits = self.closing_limits(gate);
         self.table.change(now, gate, limits, change);
     }
 

@@ -76,6 +76,11 @@ impl ChunkBuffer {
         self.rules.get(&job.handler).copied().filter(|_| job.terms.may_be_gathered())
     }
 
+    /// Whether the handler is a batch handler.
+    pub(super) fn has_rule(&self, handler: &HandlerName) -> bool {
+        self.rules.contains_key(handler)
+    }
+
     /// Whether the job can join a chunk. A crash suspect cannot, because it runs alone.
     pub(super) fn accepts(&self, job: &ClaimedJob) -> bool {
         self.rule(&job.spec).is_some() && !job.is_suspect

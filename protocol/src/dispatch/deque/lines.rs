@@ -121,7 +121,7 @@ impl Lines {
     pub(super) fn advance(&mut self, now: Instant, gates: &NodeGates) {
         for (gate, lines) in &mut self.0 {
             lines.shares.advance(now);
-            if gates.is_closed(gate) {
+            if gates.is_used_up(gate) {
                 lines.contended_until = now + CONTENDED_FOR;
             }
         }
@@ -204,7 +204,7 @@ impl Lines {
         gates
             .shared(job)
             .filter(|gate| is_narrow(gate, gates, slots))
-            .any(|gate| gates.is_closed(&gate) || was_closed(&gate))
+            .any(|gate| gates.is_used_up(&gate) || was_closed(&gate))
     }
 
     /// If several tenants contend for one of the job's gates, returns that gate and their use of it.

@@ -45,7 +45,7 @@ use super::tenants::{
     CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
 };
 use crate::fair::{ClaimFilter, NodeGate, NodeGates, Shares, Sharing, StoredWeights};
-use crate::id::{JobId, Tenant};
+use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::sort::{CollectOrdered, IntoSorted, OrderBy};
 use crate::store::bounds::CLAIM_BYTES_MAX;
@@ -362,6 +362,11 @@ impl Deque {
         self.gates.leave(now, &job.tenant, &job.handler);
         self.gates.leave_queue(now, job.terms.queue.as_ref());
         self.follow_gates();
+    }
+
+    /// See [`NodeGates::observe_capped`].
+    pub(super) fn observe_capped(&mut self, handler: &HandlerName, ran: Option<Duration>) {
+        self.gates.observe_capped(handler, ran);
     }
 
     /// Whether any tenant or handler has limits.

@@ -38,6 +38,8 @@ pub struct Assignment {
     pub is_contended: bool,
     /// Whether the job's handler is a blocking one.
     pub needs_thread: bool,
+    /// The concurrency limit of the job's handler, if its gate may admit more jobs than that.
+    pub cap: Option<u32>,
 }
 
 /// A job that has left the executor. Every [`Assignment`] leads to one.

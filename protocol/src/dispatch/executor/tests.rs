@@ -128,6 +128,7 @@ fn assignment(job: ClaimedJob) -> Assignment {
         is_limited: false,
         is_contended: false,
         needs_thread: false,
+        cap: None,
     }
 }
 
@@ -252,6 +253,40 @@ fn job_frees_its_slot_before_its_result_is_recorded() {
         [Effect::Reports(vec![ExecutorReport::Outlasted]), credit(0)]
     );
     assert_eq!((executor.service_us(), executor.poll_timeout()), (250_000, None));
+}
+
+/// Creates an executor with three started jobs of a handler whose concurrency limit is 1.
+fn capped() -> Executor {
+    let mut executor = opened(4);
+    for n in 0..3 {
+        executor.handle(at_ms(0), Input::Run(Assignment { cap: Some(1), ..assignment(job(n)) }));
+    }
+    assert_eq!(effects(&mut executor), [starts(0..3), credit(2)], "two jobs need no credit yet");
+    let answers = [2, 1, 0].map(|n| (1, may_run(n)));
+    assert_eq!(handle_each(&mut executor, answers), [begin(0)]);
+    executor
+}
+
+fn begins(effects: Vec<Effect>) -> Vec<Effect> {
+    effects.into_iter().filter(|it| matches!(it, Effect::Begin { .. })).collect()
+}
+
+#[test]
+fn started_jobs_get_the_permits_of_their_handler_in_order() {
+    let mut executor = capped();
+    assert_eq!((executor.in_hand(), executor.load()), (3, 1));
+    for n in 0..2 {
+        assert_eq!(begins(handle_each(&mut executor, [(2, returned(n))])), [begin(n + 1)]);
+    }
+}
+
+#[test]
+fn job_that_waits_for_a_permit_does_not_run_after_a_drain_an_abort_or_its_cancellation() {
+    for input in [Input::AwaitIdle, Input::CancelAll, Input::Cancelled(vec![claim(1), claim(2)])] {
+        let mut executor = capped();
+        assert_eq!(begins(handle_each(&mut executor, [(2, input), (3, returned(0))])), []);
+        assert_eq!(executor.in_hand(), 0);
+    }
 }
 
 #[test]

@@ -271,6 +271,7 @@ fn assign(job: crate::job::ClaimedJob) -> executor::Input {
         is_limited: false,
         is_contended: false,
         needs_thread: false,
+        cap: None,
         generation: Generation(1),
         waited: Duration::ZERO,
         stolen: false,

@@ -408,7 +408,7 @@ impl Jobs {
             version: self.load.version,
             stealable: count(self.dispatcher.stealable()),
             queued: count(self.dispatcher.queued()),
-            running: count(self.executor.in_hand()),
+            running: count(self.executor.load()),
             slots: count(self.executor.slots()),
             service_us: u32::try_from(self.executor.service_us()).unwrap_or(u32::MAX),
         };

@@ -9,10 +9,10 @@ use meshwork_protocol::job::{JobState, Terms};
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };
-use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World, for_seeds};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::CountJobs;
 
-use super::jobs_common::{mail, ms, small, swim};
+use super::jobs_common::{mail, ms, settle, small, swim};
 
 const SLOTS: usize = 8;
 const TENANTS: [&str; 3] = ["a", "b", "c"];
@@ -246,4 +246,101 @@ fn restarted_node_runs_the_backlog_before_its_own_new_jobs() {
         assert!(begun(&world, &old) > 300);
         assert_eq!(begun(&world, &new), 0, "a new job every {every_ms} ms");
     }
+}
+
+fn start_requests(world: &mut World) -> usize {
+    world.take_requests().iter().filter(|it| matches!(it.2, SimStoreCall::Start(..))).count()
+}
+
+#[test]
+fn short_jobs_at_the_limit_of_a_handler_share_their_starts() {
+    for (cap, host) in [(1, OUTSIDE), (2, NODE), (SLOTS, OUTSIDE)] {
+        let mut world = mesh(1, [1, cap, 1, SLOTS], [1; 3]);
+        world.take_requests();
+        let jobs = flood(&mut world, host, 1_000, &plan(0, LIMITED, 1));
+        world.run_for(ms(3_000));
+        let starts = start_requests(&mut world);
+        assert_eq!(begun(&world, &jobs), 1_000, "limit {cap}");
+        assert!(starts <= 250, "limit {cap}: {starts} requests");
+    }
+}
+
+#[test]
+fn short_jobs_share_the_limit_of_a_handler_by_weight() {
+    let mut world = mesh(1, [1, 1, 1, SLOTS], [1, 3, 1]);
+    let jobs = [0, 1].map(|tenant| flood(&mut world, OUTSIDE, 900, &plan(tenant, LIMITED, 3)));
+    world.run_for(ms(1_200));
+    let before = jobs.each_ref().map(|jobs| begun(&world, jobs));
+    world.run_for(ms(2_000));
+    let [a, b] = [0, 1].map(|at| begun(&world, &jobs[at]) - before[at]);
+    assert!(a + b >= 400 && (5 * a..=7 * a).contains(&(2 * b)), "{a} and {b}");
+}
+
+#[test]
+fn jobs_that_are_started_ahead_of_a_limit_leave_the_other_slots_in_use() {
+    let mut world = mesh(1, [1, 1, 1, SLOTS], [1; 3]);
+    let short = flood(&mut world, OUTSIDE, 2_000, &plan(0, LIMITED, 2));
+    let long = flood(&mut world, OUTSIDE, 60, &plan(0, FREE, 1_000));
+    world.run_for(ms(4_500));
+    let (short, long) = (begun(&world, &short), begun(&world, &long));
+    assert!(short >= 700 && long >= 4 * (SLOTS - 1), "{short} short and {long} long jobs");
+}
+
+#[test]
+fn starts_behind_a_long_job_at_a_limit_are_undone() {
+    let mut world = mesh(1, [1, 1, 1, SLOTS], [1; 3]);
+    flood(&mut world, NODE, 20, &plan(0, LIMITED, 1));
+    world.run_for(ms(500));
+    flood(&mut world, NODE, 20, &plan(0, LIMITED, 60_000));
+    assert!(world.ask(&CountJobs).of(JobState::Running) > 1);
+    world.run_for(ms(1_000));
+    assert_eq!(world.ask(&CountJobs).of(JobState::Running), 1);
+    world.take_requests();
+    world.run_for(ms(10_000));
+    assert_eq!(start_requests(&mut world), 0);
+}
+
+#[test]
+fn last_attempt_is_not_started_ahead_of_a_limit() {
+    let mut world = mesh(1, [1, 1, 1, SLOTS], [1; 3]);
+    flood(&mut world, NODE, 20, &plan(0, LIMITED, 1));
+    world.run_for(ms(500));
+    flood(&mut world, NODE, 20, &JobPlan { max_attempts: 1, ..plan(0, LIMITED, 60_000) });
+    for _ in 0..100 {
+        assert_eq!(world.ask(&CountJobs).of(JobState::Running), 1);
+        world.run_for(ms(20));
+    }
+}
+
+/// The simulator's invariants check the limit after every step.
+#[test]
+fn limit_of_a_handler_holds_among_short_long_cancelled_and_interrupted_jobs() {
+    for_seeds(60, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = mesh(seed, [2, rng.usize(1..=3), 1, SLOTS], [1; 3]);
+        *world.store_faults() = StoreFaults::flaky(0.002);
+        for _ in 0..12 {
+            for _ in 0..rng.usize(..40) {
+                let length_ms = if rng.u8(..50) == 0 { 600 } else { 1 };
+                let lane = if rng.u8(..5) == 0 { rng.usize(..4) } else { LIMITED };
+                let max_attempts = if rng.u8(..20) == 0 { 1 } else { 3 };
+                let job = JobPlan { max_attempts, ..plan(rng.usize(..3), lane, length_ms) };
+                let job = world.submit(NODE, job);
+                if rng.u8(..10) == 0 {
+                    world.run_for(ms(rng.u64(..10)));
+                    world.cancel(job);
+                }
+            }
+            world.run_for(ms(rng.u64(..100)));
+            match rng.u8(..12) {
+                0 => world.retire(NODE),
+                1 => world.crash(NODE),
+                _ => continue,
+            }
+            world.start(NODE);
+            world.run_for(ms(1_000));
+        }
+        *world.store_faults() = StoreFaults::none();
+        settle(&mut world);
+    });
 }

@@ -124,6 +124,7 @@ impl Dispatcher {
         let (generation, is_limited) = (self.owner.generation, self.deque.has_limits(&job.spec));
         let is_contended = self.deque.is_contended(now, &job.spec, self.pace.slots);
         let needs_thread = self.deque.gates().needs_thread(&job.spec.handler);
+        let cap = self.cap(&job.spec);
         Assignment {
             job,
             generation,
@@ -134,7 +135,15 @@ impl Dispatcher {
             is_limited,
             is_contended,
             needs_thread,
+            cap,
         }
+    }
+
+    /// Returns the concurrency limit of the job's handler, if jobs may be started ahead of it. Those
+    /// of a batch handler may not, because a chunk would need all of its permits at once.
+    fn cap(&self, job: &JobSpec) -> Option<u32> {
+        let permits = self.deque.gates().concurrency_of(&job.handler)?;
+        (!self.chunk_buffer.has_rule(&job.handler)).then_some(permits)
     }
 
     // The start budget.
@@ -276,6 +285,11 @@ impl Dispatcher {
 
     fn leave(&mut self, now: Instant, left: &DepartedJob) {
         self.budget.leave(left);
+        if self.cap(&left.job.spec).is_some() {
+            // A last attempt is not started without a permit, so admitting it early gains nothing.
+            let ran = left.ran.filter(|_| !executor::is_last_attempt(&left.job));
+            self.deque.observe_capped(&left.job.spec.handler, ran);
+        }
         match &left.charged_to {
             Some(charged_to) => self.deque.free_slot(now, &left.job.spec, charged_to, left.ran),
             None => self.deque.leave_chunk(now, &left.job.spec),

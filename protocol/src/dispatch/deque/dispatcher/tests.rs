@@ -333,6 +333,7 @@ fn each_credit_sends_one_job_to_the_executor_with_its_waiting_time() {
         is_limited: false,
         is_contended: false,
         needs_thread: false,
+        cap: None,
         job: job(1),
         generation: Generation(1),
         waited: Duration::from_millis(15),
