@@ -142,6 +142,21 @@ fn each_kind_of_reply_has_its_effect_and_keeps_the_worker() {
 }
 
 #[test]
+fn worker_pauses_a_limit_key_before_the_next_job_of_that_key_starts() {
+    let python = Python::new("");
+    python.shell.run(0, "meshwork migrate && meshwork limits set llm --concurrency 1");
+    let code = "begin()\nwait_for('go')\nsend(snooze_ms=3_600_000, pause_key='llm')";
+    let refused = python.begin(code, "--limit llm --max-attempts 1");
+    let next = python.enqueue("send(result=1)", "--limit llm");
+    python.shell.run(0, "touch go");
+    python.until_shown(&refused, "the worker paused a limit key");
+    assert_eq!(python.run("send(result=2)")["result"], 2);
+    python.shell.until(&format!("meshwork jobs {next} | grep 'paused key llm'"));
+    python.shell.run(0, "meshwork resume --limit llm");
+    assert_eq!(python.ended(&next)["result"], 1);
+}
+
+#[test]
 fn long_error_keeps_its_beginning_and_its_end() {
     let code = "send(error='Traceback:' + '世' * 5000 + 'ValueError')";
     let python = Python::new("");
@@ -187,6 +202,7 @@ fn invalid_line_fails_the_attempt_and_replaces_the_worker() {
         ("send(result=1, error='a')", "exactly one of"),
         ("send(result=1, permanent=True)", "require `error`"),
         ("send(error='a', permanent=True, retry_after_ms=1)", "cannot have `retry_after_ms`"),
+        ("send(error='a', pause_key='llm')", "`pause_key` requires `snooze_ms`"),
         ("send(snooze_ms=-1)", "`snooze_ms` is negative"),
     ] {
         assert_error(&python.run(&format!("begin()\n{code}")), error);
@@ -320,7 +336,13 @@ fn pool_runs_one_job_per_worker_and_starts_no_more() {
 #[cfg(target_os = "linux")]
 #[test]
 fn each_job_of_a_backlog_runs_once_although_workers_exit() {
-    let python = Python::new("--worker-count 2 --slots 2");
+    for slots in [2, 8] {
+        run_backlog_with_exits(&Python::new(&format!("--worker-count 2 --slots {slots}")));
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn run_backlog_with_exits(python: &Python) {
     let job = |n| {
         let exit = if n % 100 == 0 { "os._exit(0)" } else { "" };
         let code = format!("with open('ran', 'a') as f: f.write('{n}\\n')\nsend(result=0)\n{exit}");
@@ -330,6 +352,21 @@ fn each_job_of_a_backlog_runs_once_although_workers_exit() {
     python.shell.run(0, "meshwork enqueue --from backlog");
     python.shell.until("test $(sort -u ran | wc -l) = 500");
     assert_eq!(python.shell.run(0, "wc -l <ran").trim(), "500");
+}
+
+#[test]
+fn idle_worker_that_exits_or_writes_a_line_is_replaced_without_a_job() {
+    let python = Python::new("");
+    // The child keeps the pipes open.
+    for (code, reason) in
+        [("os.system('sleep 1000 &'); os._exit(3)", "exit status: 3"), ("send()", "it has no job")]
+    {
+        python.run(&format!("send(result=1)\nbegin()\nwait_for('go')\n{code}"));
+        python.shell.until(&format!("touch go; grep 'WARN.*{reason}.*#worker-restart' log"));
+        python.shell.until(GONE);
+        python.shell.run(0, "rm go");
+    }
+    python.shell.until("test $(grep -c 'a worker is ready' log) = 3");
 }
 
 #[test]

@@ -12,11 +12,11 @@ mod windows;
 
 #[cfg(unix)]
 pub(crate) use self::unix::{
-    Group, RUNS_MANY_LINES, WORKER_REDIRECTION, detach, shell, unread_bytes,
+    Group, RUNS_MANY_LINES, WORKER_REDIRECTION, detach, move_to_this_runtime, shell, unread_bytes,
 };
 #[cfg(windows)]
 pub(crate) use self::windows::{
-    Group, RUNS_MANY_LINES, WORKER_REDIRECTION, detach, shell, unread_bytes,
+    Group, RUNS_MANY_LINES, WORKER_REDIRECTION, detach, move_to_this_runtime, shell, unread_bytes,
 };
 
 /// How long output is still read after the process group was killed. A process that has left the

@@ -39,6 +39,11 @@ pub(crate) fn unread_bytes(pipe: &ChildStdin) -> u64 {
     rustix::io::ioctl_fionread(pipe).unwrap_or(0)
 }
 
+/// Makes the current thread's runtime wait for the data of `pipe`, instead of the one that did so far.
+pub(crate) fn move_to_this_runtime(pipe: ChildStdout) -> io::Result<ChildStdout> {
+    ChildStdout::from_std(pipe.into_owned_fd()?.into())
+}
+
 /// Returns a command that runs `script` in the system's shell.
 pub(crate) fn shell(script: &str) -> Command {
     let mut shell = Command::new("/bin/sh");

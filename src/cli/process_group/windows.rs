@@ -22,6 +22,11 @@ pub(crate) fn unread_bytes(_: &ChildStdin) -> u64 {
     0
 }
 
+/// Fails, because only workers need this.
+pub(crate) fn move_to_this_runtime(_: ChildStdout) -> io::Result<ChildStdout> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Returns a command that runs `script` in the system's shell.
 pub(crate) fn shell(script: &str) -> Command {
     let mut shell = Command::new("cmd.exe");

@@ -63,7 +63,7 @@ where
 
 /// Appends the bytes of `available` up to the next newline to `line`. Returns the number of bytes
 /// consumed, and whether the line is complete.
-fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
+pub(crate) fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
     let end = available.iter().position(|&b| b == b'\n');
     let length = end.unwrap_or(available.len());
     if line.len() + length >= LINE_BYTES_MAX {

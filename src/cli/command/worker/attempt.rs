@@ -34,7 +34,7 @@ pub(super) async fn run(
     let not_started = |error| JobError::not_started(Duration::ZERO, error);
     let mut drained = pin!(pool.drain.interruption());
     loop {
-        let Loan { mut worker, supervisor } = tokio::select! {
+        let Loan { mut worker, receipt } = tokio::select! {
             biased;
             () = &mut drained => return Err(not_started(drain::stopped())),
             () = cx.cancelled() => return Err(JobError::permanent("cancelled")),
@@ -52,14 +52,14 @@ pub(super) async fn run(
             () = sleep(limit) => JobError::retry(job::timed_out(limit)),
             end = final_reply(&mut worker, &id, &cx) => match end {
                 Ok(outcome) => {
-                    _ = supervisor.send(Ok(worker));
+                    receipt.give_back(worker);
                     return outcome;
                 }
                 Err(error) => error,
             },
         };
         let has_worked = worker.kill();
-        _ = supervisor.send(Err(Loss { reason: error.to_string(), has_worked }));
+        receipt.report_loss(Loss { reason: error.to_string(), has_worked });
         // A worker that failed before it read this job, as by exiting after the previous one, must not
         // cost the job an attempt.
         if has_worked || cx.is_cancelled() {
@@ -86,6 +86,10 @@ async fn final_reply(worker: &mut Worker, id: &str, cx: &JobContext) -> Result<O
         };
         match line.and_then(|line| Reply::decode(&line, id).map_err(WorkerError::InvalidLine)) {
             Ok(Reply::Finished(outcome)) => return Ok(outcome),
+            Ok(Reply::Paused(key, time)) => {
+                let reason = "the worker paused a limit key";
+                return Ok(Err(cx.pause_key_and_snooze(&key, time, reason).await));
+            }
             Ok(Reply::Progress(progress)) => progress.report(cx),
             Ok(Reply::Output(item)) => cx.emit(&item).await?,
             Err(error @ WorkerError::LongLine) => return Err(JobError::permanent(error)),

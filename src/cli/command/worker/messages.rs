@@ -72,6 +72,8 @@ pub(super) enum Reply {
     Progress(Progress),
     Output(Box<RawValue>),
     Finished(Result<Box<RawValue>, JobError>),
+    /// Pauses a limit key, and snoozes the job for as long.
+    Paused(String, Duration),
 }
 
 /// A progress report. It accepts fractions and nulls, because a rejected line costs the job an attempt
@@ -103,6 +105,7 @@ struct ReplyFields {
     permanent: Option<bool>,
     retry_after_ms: Option<f64>,
     snooze_ms: Option<f64>,
+    pause_key: Option<String>,
 }
 
 fn keep_null<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>, D::Error> {
@@ -124,6 +127,9 @@ impl Reply {
         if it.error.is_none() && (is_permanent || it.retry_after_ms.is_some()) {
             return Err("`permanent` and `retry_after_ms` require `error`".into());
         }
+        if it.snooze_ms.is_none() && it.pause_key.is_some() {
+            return Err("`pause_key` requires `snooze_ms`".into());
+        }
         let failed = |error| Self::Finished(Err(error));
         // A worker that serializes a struct sends `"result": null` with its error.
         let result = it.result.filter(|result| it.error.is_none() || result.get() != "null");
@@ -143,7 +149,11 @@ impl Reply {
                 })
             }
             (None, None, None, None, Some(ms)) => {
-                failed(JobError::snooze(delay("snooze_ms", ms)?, "the worker snoozed the job"))
+                let time = delay("snooze_ms", ms)?;
+                match it.pause_key {
+                    Some(key) => Self::Paused(key, time),
+                    None => failed(JobError::snooze(time, "the worker snoozed the job")),
+                }
             }
             _ => {
                 return Err("expected exactly one of `result`, `error`, `snooze_ms`, `progress` and `output`".into());

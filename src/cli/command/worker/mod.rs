@@ -1,13 +1,14 @@
 //! Runs jobs in long-lived commands that exchange JSON lines, for `meshwork node --worker`.
 //!
 //! Each job kind has a [`Pool`]. A supervisor starts and restarts each of the pool's processes, and
-//! lends the idle process to one attempt at a time. Invariant: a process whose attempt ends without
+//! the pool lends an idle process to one attempt at a time. Invariant: a process whose attempt ends without
 //! its final reply is killed, so it never runs alongside the job's next attempt.
 
 mod attempt;
 mod messages;
 mod pool;
 mod process;
+mod replies;
 mod supervisor;
 
 use std::path::Path;
@@ -42,8 +43,7 @@ impl Workers {
     ) -> (MeshBuilder, Self) {
         let (unready, mut pools) = (watch::Sender::default(), Vec::new());
         let (size, limit) = (run.workers_per_kind(), run.timeout);
-        // Set no cap if the slots already impose it. A cap keeps the node from committing starts in
-        // batches, ahead of a free worker.
+        // Set no cap if the slots already impose it. A cap keeps claims from starting their jobs.
         let mut options = job::options();
         if usize::from(size) < node.config.slots {
             options = options.concurrency(size.into());

@@ -5,19 +5,20 @@
 
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::process::ExitStatus;
+use std::task::Context;
 
 use actix_rt::time::timeout;
-use futures_util::StreamExt;
-use futures_util::stream::{BoxStream, unfold};
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStderr, ChildStdin};
 
 use super::messages::{self, Ready};
+use super::replies::Replies;
 use crate::cli::command::environment;
 use crate::cli::process_group::{self, Group, LINGER, WORKER_REDIRECTION};
 use crate::cli::run_settings::RunSpec;
-use crate::node::control::ndjson::{self, LINE_BYTES_MAX};
+use crate::node::control::ndjson::LINE_BYTES_MAX;
 
 /// Why a worker cannot be used any more.
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +44,7 @@ pub(super) struct Worker {
     unsent: Vec<u8>,
     /// The number of bytes that were queued for the current job, including its cancel line.
     job_bytes: usize,
-    /// A stream keeps a partly read line if a read is cancelled.
-    lines: BoxStream<'static, io::Result<Vec<u8>>>,
+    lines: Replies,
     is_cancellable: bool,
 }
 
@@ -64,12 +64,7 @@ impl Worker {
         environment::describe_worker(&mut shell, index);
         let mut group = Group::spawn(shell).await?;
         let (input, replies, log) = group.take_pipes().expect("they are piped");
-        let lines = unfold(BufReader::new(replies), |mut replies| async move {
-            let mut line = Vec::new();
-            let read = ndjson::read_line(&mut replies, &mut line).await.transpose()?;
-            Some((read.map(|()| line), replies))
-        });
-        let lines = lines.fuse().boxed();
+        let lines = Replies::new(replies);
         Ok((
             Self { group, input, unsent: Vec::new(), job_bytes: 0, lines, is_cancellable: false },
             log,
@@ -83,8 +78,14 @@ impl Worker {
         Ok(())
     }
 
+    /// Returns whether the worker has written a line or exited. If not, `cx` is woken when it does.
+    pub(super) fn has_event(&mut self, cx: &mut Context<'_>) -> bool {
+        self.lines.poll_ready(cx).is_ready() || pin!(self.group.wait()).poll(cx).is_ready()
+    }
+
     /// Queues the line of a new job.
     pub(super) fn start_job(&mut self, line: &[u8]) {
+        self.lines.follow_this_thread();
         self.job_bytes = 0;
         self.send(line);
     }

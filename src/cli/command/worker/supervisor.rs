@@ -1,4 +1,4 @@
-//! Keeps one worker of a pool running, logs its output, and lends it to attempts.
+//! Keeps one worker of a pool running, and logs its output.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -8,9 +8,8 @@ use futures_util::future::maybe_done;
 use meshwork_protocol::time::backoff::backoff;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::ChildStderr;
-use tokio::sync::oneshot;
 
-use super::pool::{Loan, Loss, Pool};
+use super::pool::{Loss, Pool, Withdrawal};
 use super::process::{Worker, WorkerError};
 use crate::cli::process_group::LINGER;
 
@@ -81,37 +80,32 @@ async fn serve(pool: &Pool, index: u16, mut worker: Box<Worker>) -> Result<(), L
         }
     }
     tracing::info!(%handler, worker = index, "a worker is ready");
-    let (_readiness, mut has_worked) = (pool.count_as_ready(), false);
-    loop {
-        let borrower = tokio::select! {
-            biased;
-            () = &mut drained => {
-                worker.close().await;
-                return Ok(());
-            }
-            line = worker.receive() => {
-                let unexpected = || WorkerError::InvalidLine("it has no job; send nothing after a job's final reply".into());
-                return Err(lost(&line.err().unwrap_or_else(unexpected), has_worked));
-            }
-            borrower = pool.next_borrower() => borrower,
-        };
-        let (supervisor, returned) = oneshot::channel();
-        if let Err(unwanted) = borrower.send(Loan { worker, supervisor }) {
-            worker = unwanted.worker;
-            continue;
+    let _readiness = pool.count_as_ready();
+    pool.add(index, worker);
+    let ((withdrawal, has_worked), is_recalled) = tokio::select! {
+        biased;
+        () = drained => {
+            pool.recall(index);
+            (pool.withdrawn(index).await, true)
         }
-        worker = match returned.await {
-            Ok(Ok(worker)) => worker,
-            Ok(Err(loss)) => {
-                return Err(Loss { has_worked: has_worked || loss.has_worked, ..loss });
-            }
-            Err(_) if pool.drain.has_stopped_any() => return Ok(()),
-            Err(_) => {
-                let reason = "it was killed, because its job was cancelled or aborted".into();
-                return Err(Loss { reason, has_worked: true });
-            }
-        };
-        has_worked = true;
+        withdrawn = pool.withdrawn(index) => (withdrawn, false),
+    };
+    match withdrawal {
+        Withdrawal::Idle(worker) if is_recalled => {
+            worker.close().await;
+            Ok(())
+        }
+        Withdrawal::Idle(mut worker) => {
+            let unexpected = "it has no job; send nothing after a job's final reply";
+            let error = worker.receive().await.err();
+            Err(lost(&error.unwrap_or(WorkerError::InvalidLine(unexpected.into())), has_worked))
+        }
+        Withdrawal::Lost(loss) => Err(Loss { has_worked: has_worked || loss.has_worked, ..loss }),
+        Withdrawal::Dropped if pool.drain.has_stopped_any() => Ok(()),
+        Withdrawal::Dropped => {
+            let reason = "it was killed, because its job was cancelled or aborted".into();
+            Err(Loss { reason, has_worked: true })
+        }
     }
 }
 
