@@ -8,6 +8,7 @@ use meshwork_protocol::job::Terms;
 use meshwork_protocol::job::costs::LimitCosts;
 use meshwork_protocol::sim::jobs::JobKind;
 use meshwork_protocol::sim::{JobPlan, World, for_seeds};
+use meshwork_protocol::store::limits::pauses::{PauseChange, PauseGate};
 use meshwork_protocol::store::limits::rules::Limit;
 
 use super::jobs_common::{ms, settle};
@@ -58,6 +59,39 @@ fn two_hundred_tenants_use_the_tokens_of_a_shared_provider() {
         assert!(spent.len() >= 195, "only {} tenants were served", spent.len());
         assert!(claims < 10 * (tokens / 3_000) as usize, "{claims} claims for {tokens} tokens");
     });
+}
+
+#[test]
+fn a_few_customers_with_backlogs_use_the_tokens_of_a_shared_provider() {
+    const RATE: u32 = 10_000;
+    let limits = [Limit::new().concurrency(4), Limit::new().rate(40, SECOND)];
+    let mut uses = Vec::new();
+    for (customers, have_tenants) in [(1, true), (2, true), (2, false)] {
+        for (limit, has_paused) in limits.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let mut world = mesh(1, PROVIDER.into(), Limit::new().rate(RATE, SECOND));
+            world.set_limit("customer/*".into(), limit);
+            let job = |n: usize, cost| {
+                let tenant = format!("t{}", if have_tenants { n } else { 0 }).parse().unwrap();
+                let job = costly([(&format!("customer/{n}"), 1), (PROVIDER, cost)]);
+                JobPlan { tenant, play: order(50).play, ..job }
+            };
+            (0..customers).for_each(|n| flood(&mut world, 200 / customers, &job(n, 500)));
+            if has_paused {
+                flood(&mut world, 50, &job(9, 5_000));
+                world.run_for(SECOND);
+                world.pause_gate(&match have_tenants {
+                    true => PauseGate::tenant(&job(9, 1).tenant, PauseChange::pause(None)),
+                    false => PauseGate::key("customer/9", PauseChange::pause(None)),
+                });
+            }
+            world.run_for(2 * SECOND);
+            let before: u32 = spent(&world).values().sum();
+            world.run_for(5 * SECOND);
+            let percent = (spent(&world).values().sum::<u32>() - before) * 100 / (5 * RATE);
+            uses.push((percent, customers, have_tenants, limit.concurrency, has_paused));
+        }
+    }
+    assert!(uses.iter().all(|it| it.0 >= 90), "{uses:?}");
 }
 
 #[test]
