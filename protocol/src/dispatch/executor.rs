@@ -51,7 +51,6 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 
-use self::caps::{AtCap, Cap};
 use self::chunks::Chunks;
 pub use self::chunks::{ChunkPosition, ChunkRule};
 pub use self::effect::{Effect, FinishOutcome, Input};
@@ -157,6 +156,21 @@ enum JobPhase {
     },
     /// The job's start is being undone.
     Returning,
+}
+
+/// The concurrency limit of one handler.
+#[derive(Debug)]
+struct Cap {
+    free_permits: u32,
+    /// The jobs that wait for a permit, oldest first.
+    queue: VecDeque<Serial>,
+}
+
+/// A job's place at its handler's [`Cap`], whose index it has.
+#[derive(Clone, Copy, Debug)]
+enum AtCap {
+    Queued(usize),
+    Admitted(usize),
 }
 
 /// The executor's state machine.

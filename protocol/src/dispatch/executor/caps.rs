@@ -8,23 +8,8 @@
 
 use std::collections::VecDeque;
 
-use super::{Executor, JobPhase, Serial};
+use super::{AtCap, Cap, Executor, JobPhase, Serial};
 use crate::time::Instant;
-
-/// The concurrency limit of one handler.
-#[derive(Debug)]
-pub(super) struct Cap {
-    free_permits: u32,
-    /// The jobs that wait for a permit, oldest first.
-    queue: VecDeque<Serial>,
-}
-
-/// A job's place at its handler's [`Cap`], whose index it has.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum AtCap {
-    Queued(usize),
-    Admitted(usize),
-}
 
 impl Executor {
     /// Gives a new job one of its handler's `permits`, or queues it for one.

@@ -248,20 +248,24 @@ fn restarted_node_runs_the_backlog_before_its_own_new_jobs() {
     }
 }
 
-fn start_requests(world: &mut World) -> usize {
-    world.take_requests().iter().filter(|it| matches!(it.2, SimStoreCall::Start(..))).count()
-}
-
 #[test]
-fn short_jobs_at_the_limit_of_a_handler_share_their_starts() {
+fn short_jobs_at_the_limit_of_a_handler_share_their_store_requests() {
     for (cap, host) in [(1, OUTSIDE), (2, NODE), (SLOTS, OUTSIDE)] {
         let mut world = mesh(1, [1, cap, 1, SLOTS], [1; 3]);
         world.take_requests();
         let jobs = flood(&mut world, host, 1_000, &plan(0, LIMITED, 1));
         world.run_for(ms(3_000));
-        let starts = start_requests(&mut world);
         assert_eq!(begun(&world, &jobs), 1_000, "limit {cap}");
-        assert!(starts <= 250, "limit {cap}: {starts} requests");
+        let requests = world.take_requests();
+        let count = |is: fn(&SimStoreCall) -> bool| requests.iter().filter(|it| is(&it.2)).count();
+        let counts = [
+            count(|it| matches!(it, SimStoreCall::Start(..))),
+            count(|it| matches!(it, SimStoreCall::Finish(..))),
+            count(|it| matches!(it, SimStoreCall::Claim(_))),
+            count(|it| matches!(it, SimStoreCall::Release(_) | SimStoreCall::Unstart(..))),
+        ];
+        println!("limit {cap}: {counts:?}");
+        assert!(counts.iter().all(|requests| *requests <= 250), "limit {cap}: {counts:?}");
     }
 }
 
@@ -297,7 +301,7 @@ fn starts_behind_a_long_job_at_a_limit_are_undone() {
     assert_eq!(world.ask(&CountJobs).of(JobState::Running), 1);
     world.take_requests();
     world.run_for(ms(10_000));
-    assert_eq!(start_requests(&mut world), 0);
+    assert!(!world.take_requests().iter().any(|it| matches!(it.2, SimStoreCall::Start(..))));
 }
 
 #[test]
