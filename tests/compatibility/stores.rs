@@ -139,3 +139,33 @@ fn node_creates_and_reopens_a_file_that_is_named_like_a_url_and_warns() {
         assert!(log.contains("is taken as a file name"), "{log}");
     }
 }
+
+/// SQLite builds even a partial index from the whole table, so those statements are exempt.
+#[test]
+fn sqlite_migration_to_11_reads_the_history_only_to_build_indexes() {
+    use rusqlite::fallible_iterator::FallibleIterator;
+
+    let folder = tempfile::tempdir().unwrap();
+    let copy = folder.path().join("jobs.db");
+    fs::write(&copy, fs::read(store_file("sqlite-10.db")).unwrap()).unwrap();
+    let file = rusqlite::Connection::open(copy).unwrap();
+    // The first eight jobs have one state each, and the others have succeeded.
+    let history = "
+        WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 20000)
+        INSERT INTO jobs (seq, id, handler, arguments, key, tenant, priority, run_at_ms, max_attempts, pinned, origin, enqueued_ms)
+        SELECT 1000000 + i, randomblob(16), 'h', '1', 'k', 'default', 0, 0, 1, 0, 'a', 0 FROM n;
+        INSERT INTO job_states (seq, state, affinity, priority, due_ms, token)
+        SELECT seq, iif(seq < 1000008, seq - 1000000, 4), 1, 0, 0, 0 FROM jobs WHERE seq >= 1000000";
+    file.execute_batch(history).unwrap();
+    let migration = include_str!("../../actors/src/store/sqlite/schema/v11.sql");
+    let mut statements = rusqlite::Batch::new(&file, migration);
+    while let Some(mut statement) = statements.next().unwrap() {
+        statement.execute([]).unwrap();
+        let sql = statement.expanded_sql().unwrap();
+        let rows = statement.get_status(rusqlite::StatementStatus::FullscanStep);
+        assert!(rows < 10_000 || sql.contains("CREATE INDEX"), "{rows} rows were read by {sql}");
+    }
+    let marked = "SELECT group_concat(state) FROM job_states WHERE has_key AND seq >= 1000000";
+    let marked: String = file.query_row(marked, [], |row| row.get(0)).unwrap();
+    assert_eq!(marked, "0,1,2,3,5,6,7");
+}

@@ -2,6 +2,8 @@
 --
 -- Drop and rename no table or column: SQLite would check and rewrite the application's views and triggers, and fail on one that
 -- it cannot compile.
+--
+-- Only `CREATE INDEX` reads the succeeded jobs. SQLite builds even a partial index from the whole table.
 
 ALTER TABLE job_states ADD COLUMN failing_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN first_arguments TEXT;
@@ -25,7 +27,13 @@ CREATE INDEX meshwork_failed_keys ON job_states (unique_of, tenant, unique_key) 
 DROP INDEX meshwork_dead_leaders;
 CREATE INDEX meshwork_failed_leaders ON job_states (debounce_key) WHERE burst IS NOT NULL AND state IN (6, 7) AND replaced_by IS NULL;
 ALTER TABLE job_states ADD COLUMN has_key INTEGER;
-UPDATE job_states SET has_key = 1 WHERE state <> 4 AND (SELECT j.key IS NOT NULL FROM jobs j WHERE j.seq = job_states.seq);
+-- These indexes have all jobs that can run again.
+UPDATE job_states SET has_key = 1 WHERE seq IN (
+    SELECT seq FROM job_states INDEXED BY due WHERE state = 1
+    UNION ALL SELECT seq FROM job_states INDEXED BY later WHERE state IN (0, 5)
+    UNION ALL SELECT seq FROM job_states INDEXED BY held WHERE state IN (2, 3)
+    UNION ALL SELECT seq FROM job_states INDEXED BY set_aside WHERE state >= 5
+) AND (SELECT j.key IS NOT NULL FROM jobs j WHERE j.seq = job_states.seq);
 DROP INDEX due_of;
 CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due_ms) WHERE state = 1 AND has_key = 1;
 DROP INDEX parked;
