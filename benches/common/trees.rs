@@ -52,7 +52,8 @@ fn add_program(root: &Path, tree: &Path, folder: &str, name: &str) {
     }
 }
 
-fn build(tree: &Path, name: &str) -> PathBuf {
+/// Builds the benchmark `name` in `tree`, and returns its program.
+pub fn build(tree: &Path, name: &str) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     // With a shared target folder, cargo would confuse the crates of the two trees.
     cargo.current_dir(tree).arg("bench").arg("--target-dir").arg(tree.join("target"));

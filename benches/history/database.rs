@@ -20,10 +20,20 @@ impl<'a> Database<'a> {
         Self { server, url: server.map_or_else(file, database), folder }
     }
 
+    fn name(&self) -> &str {
+        self.url.rsplit('/').next().expect("a name")
+    }
+
+    /// Drops a PostgreSQL database.
+    pub(crate) fn remove(self) {
+        let drop_it = format!("DROP DATABASE {} WITH (FORCE)", self.name());
+        self.server.inspect(|server| drop(server.ask("postgres", &drop_it)));
+    }
+
     /// Runs a statement, and returns its first value.
     fn ask(&self, sql: &str) -> String {
         if let Some(server) = self.server {
-            return server.ask(self.url.rsplit('/').next().expect("a name"), sql).trim().into();
+            return server.ask(self.name(), sql).trim().into();
         }
         let file = rusqlite::Connection::open(&self.url).expect("the file opens");
         let value = file.query_row(&sql.replace("meshwork.", ""), [], |row| row.get(0));
@@ -61,8 +71,12 @@ impl<'a> Database<'a> {
                 "enqueued_ms" | "due_ms" | "started_ms" | "finished_ms" => &time,
                 other => other,
             });
+            let numbers = match self.server {
+                Some(_) => format!("SELECT generate_series({from}, {to} - 1)"),
+                None => format!("SELECT {from} UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {to}"),
+            };
             self.ask(&format!(
-                "WITH RECURSIVE n (i) AS (SELECT {from} UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {to})
+                "WITH RECURSIVE n (i) AS ({numbers})
                 INSERT INTO meshwork.{table} ({columns}) {overriding} SELECT {} FROM (SELECT * FROM meshwork.{table} LIMIT 1) model CROSS JOIN n",
                 values.collect::<Vec<_>>().join(", "),
             ));
@@ -78,7 +92,12 @@ impl<'a> Database<'a> {
         std::thread::scope(|threads| {
             for (table, numbered_by) in [("jobs", "jobs"), ("successes", "job_states")] {
                 threads.spawn(move || {
+                    // Rebuilding the indexes is much faster than inserting into them.
+                    self.ask(&format!(
+                        "UPDATE pg_index SET indisready = false, indisvalid = false WHERE indrelid = 'meshwork.{table}'::regclass"
+                    ));
                     fill(table);
+                    self.ask(&format!("REINDEX TABLE meshwork.{table}"));
                     self.ask(&format!(
                         "SELECT setval(pg_get_serial_sequence('meshwork.{numbered_by}', 'seq'), {})",
                         first + jobs

@@ -6,7 +6,10 @@
 //!
 //! The stores are measured alternately, each time with a cold page cache. The large store is
 //! measured twice: undisturbed, and while an extra node prunes it.
+//!
+//! `cargo bench --bench history -- aged` compares the headline workloads instead. See [`aged`].
 
+mod aged;
 mod database;
 mod rollups;
 
@@ -172,6 +175,9 @@ async fn main() -> anyhow::Result<()> {
         json = measure(Some(&server), || cpu.read().expect("the server runs").as_secs_f64())
             .await
             .print("PostgreSQL");
+    }
+    if is_chosen("aged", false) {
+        json["aged"] = serde_json::to_value(aged::compare().await?)?;
     }
     if is_chosen("sqlite", true) {
         json["sqlite"] = measure(None, || 0.0).await.print("SQLite");

@@ -1,12 +1,14 @@
 //! Workloads in which each caller awaits its result. Each figure is relative to updates of a plain
 //! row in the same run.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
 use actix_rt::time::sleep;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 const RUN_TIME: Duration = Duration::from_secs(3);
 
@@ -23,6 +25,41 @@ async fn steps(Steps(count): Steps, cx: FlowContext) -> Result<(), JobError> {
     for n in 0..count {
         cx.step(n.to_string(), async move |_| Ok(n)).await?;
     }
+    Ok(())
+}
+
+/// Starts and awaits this number of children, one after another.
+#[derive(Serialize, Deserialize)]
+struct Children(u32);
+
+impl Job for Children {
+    const NAME: &'static str = "children";
+    type Output = ();
+}
+
+async fn children(Children(count): Children, cx: FlowContext) -> Result<(), JobError> {
+    for n in 0..count {
+        let child = cx.start_child(format!("start {n}"), Enqueue::new(&Steps(0))).await?;
+        let outcome = cx.outcome(format!("await {n}"), &child).await?;
+        outcome.into_result().map_err(JobError::permanent)?;
+    }
+    Ok(())
+}
+
+/// Reports its start to [`STARTS`].
+#[derive(Serialize, Deserialize)]
+struct Ping;
+
+impl Job for Ping {
+    const NAME: &'static str = "ping";
+    type Output = ();
+}
+
+static STARTS: LazyLock<watch::Sender<Instant>> =
+    LazyLock::new(|| watch::Sender::new(Instant::now()));
+
+async fn ping(Ping: Ping) -> Result<(), JobError> {
+    STARTS.send_replace(Instant::now());
     Ok(())
 }
 
@@ -93,7 +130,7 @@ async fn start(url: &str, count: usize) -> Vec<Mesh> {
     for _ in 0..count {
         let seed = nodes.first().map(|seed| seed.gossip_addr().to_string());
         let node = Mesh::on(Store::postgres(url).expect("a URL")).seeds(seed).slots(8);
-        let node = node.job(steps).job(listen).actor::<Cart, Fill>();
+        let node = node.job(steps).job(children).job(ping).job(listen).actor::<Cart, Fill>();
         nodes.push(node.start().await.expect("a node starts"));
     }
     sleep(Duration::from_secs(2)).await;
@@ -151,9 +188,9 @@ async fn cold_calls(url: &str, are_stored: bool) -> f64 {
 }
 
 /// Signals a flow after pauses in which it is suspended, and returns the delay of each signal.
-async fn cold_signals(nodes: &[Mesh]) -> Vec<Duration> {
-    let flow = nodes[0].enqueue(Enqueue::new(&Listen(12))).await.expect("there is room");
-    for node in nodes.iter().cycle().take(12) {
+async fn cold_signals(nodes: &[Mesh], count: u32) -> Vec<Duration> {
+    let flow = nodes[0].enqueue(Enqueue::new(&Listen(count))).await.expect("there is room");
+    for node in nodes.iter().cycle().take(count as usize) {
         sleep(Duration::from_millis(700)).await;
         let letter = Letter { text: random_text(20_000), sent: SystemTime::now() };
         node.signal(SendSignal::new(&flow, &letter)).await.expect("the flow waits");
@@ -161,9 +198,46 @@ async fn cold_signals(nodes: &[Mesh]) -> Vec<Duration> {
     nodes[0].outcome(&flow).await.expect("the flow ends").into_result().expect("it succeeds")
 }
 
+/// Enqueues jobs by SQL on an otherwise idle mesh, and returns the time until each starts.
+async fn sql_starts(url: &str, run_time: Duration) -> Vec<Duration> {
+    let (client, mut starts, mut times) = (connect(url).await, STARTS.subscribe(), Vec::new());
+    let enqueue = client.prepare("SELECT meshwork.enqueue('ping', 'null')").await;
+    let (enqueue, end) = (enqueue.expect("the function exists"), Instant::now() + run_time);
+    while Instant::now() < end {
+        // Random pauses keep the jobs out of step with the nodes' polls.
+        sleep(Duration::from_millis(fastrand::u64(..10))).await;
+        let began = Instant::now();
+        client.execute(&enqueue, &[]).await.expect("the job is stored");
+        starts.changed().await.expect("the sender is static");
+        times.push(*starts.borrow() - began);
+    }
+    times
+}
+
 fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     times[times.len() / 2]
+}
+
+/// Returns the median time of the workload `name`.
+async fn time(name: &str, url: &str, nodes: &[Mesh], run_time: Duration) -> Duration {
+    let node = |n: usize| &nodes[n % nodes.len()];
+    let job = async |n: usize, count| {
+        node(n).call(Enqueue::new(&Steps(count))).await.expect("the job succeeds");
+    };
+    let family = async |n: usize| {
+        node(n).call(Enqueue::new(&Children(5))).await.expect("the flow succeeds");
+    };
+    let signals = (4.0 * run_time.as_secs_f64()).ceil() as u32;
+    median(match name {
+        "sql-start" => sql_starts(url, run_time).await,
+        "awaited-job" => repeat(1, run_time, async |n| job(n, 0).await).await,
+        "five-steps" => repeat(1, run_time, async |n| job(n, 5).await).await,
+        "five-children" => repeat(1, run_time, family).await,
+        "cold-signal" => join_all((0..8).map(|_| cold_signals(nodes, signals))).await.concat(),
+        "loaded-call" => repeat(1, run_time, async |n| call(nodes, n % 100).await).await,
+        _ => panic!("there is no workload `{name}`"),
+    })
 }
 
 pub(crate) async fn run(name: &str, url: &str) -> f64 {
@@ -171,15 +245,22 @@ pub(crate) async fn run(name: &str, url: &str) -> f64 {
         return cold_calls(url, name == "stored-actors").await;
     }
     let nodes = start(url, 3).await;
-    let job = async |n: usize, count| {
-        nodes[n % nodes.len()].call(Enqueue::new(&Steps(count))).await.expect("the job succeeds");
-    };
-    let times = match name {
-        "awaited-job" => repeat(1, RUN_TIME, async |n| job(n, 0).await).await,
-        "five-steps" => repeat(1, RUN_TIME, async |n| job(n, 5).await).await,
-        "cold-signal" => join_all((0..8).map(|_| cold_signals(&nodes))).await.concat(),
-        "loaded-call" => repeat(1, RUN_TIME, async |n| call(&nodes, n % 100).await).await,
-        _ => panic!("there is no workload `{name}`"),
-    };
-    median(times).div_duration_f64(median(update_rows(url, 1).await))
+    let time = time(name, url, &nodes, RUN_TIME).await;
+    time.div_duration_f64(median(update_rows(url, 1).await))
+}
+
+/// Runs the workloads in turn on the same nodes, and prints each figure in absolute units.
+pub(crate) async fn print_all(url: &str, run_time: Duration) {
+    let nodes = start(url, 3).await;
+    let calls = async || repeat(64, run_time, async |n| call(&nodes, n % 1_000).await).await.len();
+    // This loads the actors.
+    calls().await;
+    for name in
+        ["sql-start", "awaited-job", "five-steps", "five-children", "cold-signal", "loaded-call"]
+    {
+        let time = time(name, url, &nodes, run_time).await;
+        println!("{name}, ms: {}", time.as_secs_f64() * 1e3);
+    }
+    println!("actor calls per second: {}", calls().await as f64 / run_time.as_secs_f64());
+    join_all(nodes.iter().map(|node| node.shutdown(RUN_TIME))).await;
 }

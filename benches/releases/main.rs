@@ -17,7 +17,7 @@ use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
 /// The name of each workload in `workloads.rs`, and a description of the figure that it prints.
-const WORKLOADS: [(&str, &str); 30] = [
+const WORKLOADS: [(&str, &str); 32] = [
     ("quiet-tenant", "a quiet tenant's job beside a backlog, SQLite, ms"),
     ("sqlite", "no-op jobs per second, SQLite"),
     ("sqlite-singly", "  enqueued singly by 16 callers"),
@@ -44,6 +44,8 @@ const WORKLOADS: [(&str, &str); 30] = [
     ("sql-flushes", "WAL flushes per 100 jobs from those clients"),
     ("awaited-job", "time of an awaited job, in row updates"),
     ("five-steps", "  of a flow with 5 steps"),
+    ("five-children", "  of a flow with 5 children"),
+    ("sql-start", "  from an enqueue by SQL to the start"),
     ("cold-signal", "  from a 20 KB signal to a suspended flow"),
     ("loaded-call", "  of a call to a loaded actor"),
     ("new-actors", "calls to new actors per 100 row updates"),

@@ -1,4 +1,5 @@
 //! Runs one headline workload and prints its figure: `workloads NAME POSTGRES_URL`.
+//! `workloads all POSTGRES_URL MILLISECONDS` prints those that `history` compares, as `NAME: FIGURE`.
 //!
 //! This program is also built in the source tree of an earlier release, so it uses only the public API.
 
@@ -281,10 +282,22 @@ async fn run(name: &str, url: &str, folder: &std::path::Path) -> f64 {
     }
 }
 
+/// Measures each figure for about `run_ms`, and leaves the store ready for another run.
+async fn print_all(url: &str, run_ms: u64) {
+    let cluster = Cluster::start(Store::postgres(url).expect("a URL"), 1, 8).await;
+    let rate = cluster.jobs_per_second(20 * run_ms as usize, |_| job(0)).await;
+    println!("no-op jobs per second: {rate}");
+    cluster.nodes[0].shutdown(Duration::from_secs(3)).await;
+    callers::print_all(url, Duration::from_millis(run_ms)).await;
+}
+
 fn main() {
-    let [_, name, url] = &std::env::args().collect::<Vec<_>>()[..] else {
-        return eprintln!("this program is run by `cargo bench --bench releases`");
-    };
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    println!("{}", actix::System::new().block_on(run(name, url, folder.path())));
+    let (system, folder) = (actix::System::new(), tempfile::tempdir().expect("a temporary folder"));
+    match &std::env::args().collect::<Vec<_>>()[..] {
+        [_, name, url, run_ms] if name == "all" => {
+            system.block_on(print_all(url, run_ms.parse().expect("a number")));
+        }
+        [_, name, url] => println!("{}", system.block_on(run(name, url, folder.path()))),
+        _ => eprintln!("this program is run by `cargo bench --bench releases`"),
+    }
 }
