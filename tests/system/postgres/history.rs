@@ -47,7 +47,7 @@ async fn success_keeps_every_column_that_it_does_not_set() {
     SERVER.ask(&t.database(), &SERVER.ask(&t.database(), fill));
     SERVER.ask(&t.database(), "UPDATE meshwork.job_states SET crashes = 1, lapses = 1, strikes = 1, has_key = true, cancelled = true, awaited = true");
     let row = "
-        SELECT to_jsonb(s) - '{state, result, finished_ms, error, postponement}'::text[] FROM meshwork.job_states s";
+        SELECT to_jsonb(s) - '{state, result, finished_ms, error, postponement, claimed_in}'::text[] FROM meshwork.job_states s";
     let before = SERVER.ask(&t.database(), row);
     SERVER.ask(&t.database(), &format!("SELECT meshwork.finish('{}', 1, '2')", id(1)));
     assert_eq!(SERVER.ask(&t.database(), TABLES), "meshwork.successes|4|1");

@@ -87,7 +87,7 @@ const LATER: &str = tallies!(
     later!("s.due_by >= {BEHIND} AND s.due_by < {PARKED} UNION ALL "),
     later!("s.due_by > {PARKED}")
 );
-const HELD: &str = tallies!(rows!("s.state = {CLAIMED} ORDER BY s.owner"));
+const HELD: &str = tallies!(rows!("s.state = {CLAIMED} ORDER BY s.claimed_in"));
 /// Tallies dead jobs. The subquery hides the state's value from the planner, which might otherwise
 /// read and sort the whole index `set_aside`.
 const DEAD: &str = tallies!(rows!(

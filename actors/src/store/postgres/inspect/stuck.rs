@@ -15,7 +15,7 @@ const STUCK: &str = "
         CASE WHEN s.postponement = $1 THEN s.error END, s.state = {DEAD},
         NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c))}
     FROM (
-        (SELECT s.*, false AS is_behind FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
+        (SELECT s.*, false AS is_behind FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.claimed_in LIMIT $5)
         UNION ALL SELECT f.*, false FROM c CROSS JOIN (
             SELECT s.* FROM ONLY meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
         ) f WHERE f.state = {FAILED} AND {NOT_DISTANT(f, c.steady_ms)}

@@ -148,6 +148,8 @@ CREATE TABLE meshwork.job_states (
     token bigint NOT NULL,
     -- The stamp of the last insert, claim or transfer. Null for an unclaimed job that was enqueued by SQL.
     stamp bigint,
+    -- For a claimed job, the id of the transaction that claimed it. See `functions/limits/held.sql`.
+    claimed_in bigint DEFAULT pg_current_xact_id()::text::bigint,
     -- Orders a node's running jobs by their starts. Null if a claimed job has not started.
     started bigint,
     -- When the latest attempt began, and how long it ran if it succeeded.
@@ -237,8 +239,8 @@ CREATE INDEX due ON meshwork.job_states
     ((handler + 0), priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED};
 -- Scheduled and failed jobs by due time. Claims queue those that have become due.
 CREATE INDEX later ON meshwork.job_states (handler, due_by, due_ms, seq) WHERE state IN ({SCHEDULED}, {FAILED});
--- Each node's claimed and running jobs, which are requeued when its lease ends.
-CREATE INDEX held ON meshwork.job_states (owner) WHERE state = {CLAIMED};
+-- The claimed and running jobs, which limits count, and which are requeued when their node's lease ends.
+CREATE INDEX held ON meshwork.job_states (claimed_in, owner) WHERE state = {CLAIMED};
 -- The running jobs to cancel, which a lease renewal returns to their node.
 CREATE INDEX cancelling ON meshwork.job_states (owner) WHERE state = {CLAIMED} AND cancelled;
 -- The unfinished jobs that can expire.
@@ -267,6 +269,7 @@ CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms
 -- `ONLY job_states`. An id is unique across both tables because of the primary key of `jobs`.
 CREATE TABLE meshwork.successes (PRIMARY KEY (id)) INHERITS (meshwork.job_states)
 WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
+ALTER TABLE meshwork.successes ALTER COLUMN claimed_in DROP DEFAULT;
 CREATE INDEX successes_by_age ON meshwork.successes (state, finished_ms) WHERE finished_ms IS NOT NULL;
 
 -- The latest failed attempts of each job.
@@ -661,7 +664,7 @@ CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority D
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 -- The claimed and running jobs of each limit key, which hold its permits. Those with costs are all under ''.
-CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END))
+CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END), claimed_in)
     WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
 
 -- =====================================================================================================================

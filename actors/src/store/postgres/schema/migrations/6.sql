@@ -116,11 +116,14 @@ DROP INDEX meshwork.due_of, meshwork.due, meshwork.later, meshwork.held, meshwor
     meshwork.serial_keys, meshwork.inheriting, meshwork.set_aside, meshwork.parked, meshwork.held_by_key;
 ALTER TABLE meshwork.successes RESET (fillfactor);
 ALTER TABLE meshwork.successes INHERIT meshwork.job_states;
+ALTER TABLE meshwork.job_states ADD COLUMN claimed_in bigint;
+ALTER TABLE ONLY meshwork.job_states ALTER COLUMN claimed_in SET DEFAULT pg_current_xact_id()::text::bigint;
+UPDATE ONLY meshwork.job_states SET claimed_in = DEFAULT WHERE state = {CLAIMED};
 
 CREATE INDEX due_of ON meshwork.job_states (handler, affinity, priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED} AND has_key;
 CREATE INDEX due ON meshwork.job_states ((handler + 0), priority DESC, tenant, due_ms, seq) WHERE state = {QUEUED};
 CREATE INDEX later ON meshwork.job_states (handler, due_by, due_ms, seq) WHERE state IN ({SCHEDULED}, {FAILED});
-CREATE INDEX held ON meshwork.job_states (owner) WHERE state = {CLAIMED};
+CREATE INDEX held ON meshwork.job_states (claimed_in, owner) WHERE state = {CLAIMED};
 CREATE INDEX cancelling ON meshwork.job_states (owner) WHERE state = {CLAIMED} AND cancelled;
 CREATE INDEX expiring ON meshwork.job_states (expires_by, expires_ms)
     WHERE expires_ms IS NOT NULL AND state IN ({SCHEDULED}, {QUEUED}, {CLAIMED});
@@ -134,5 +137,5 @@ CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority D
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
 CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, tenant, due_ms, seq)
     WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
-CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END))
+CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END), claimed_in)
     WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
