@@ -24,20 +24,24 @@ use super::lost_replies::EXCHANGE;
 const HOUR: Duration = Duration::from_secs(3_600);
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
-async fn set_limit(store: &StoreHandle, target: impl Into<LimitTarget>, limit: Limit) {
+pub(super) async fn set_limit(store: &StoreHandle, target: impl Into<LimitTarget>, limit: Limit) {
     let set = SetLimit { target: target.into(), limit: Some(limit), is_default: false };
     assert_eq!(ask(store, set).await, Ok(true));
 }
 
-fn limited(n: u64, key: &str) -> JobSpec {
+pub(super) fn limited(n: u64, key: &str) -> JobSpec {
     JobSpec { terms: Terms { limit: Some(key.into()), ..Terms::default() }, ..spec(n) }
 }
 
-async fn insert_all(store: &StoreHandle, owner: &Owner, jobs: impl IntoIterator<Item = JobSpec>) {
+pub(super) async fn insert_all(
+    store: &StoreHandle,
+    owner: &Owner,
+    jobs: impl IntoIterator<Item = JobSpec>,
+) {
     insert(store, owner, jobs.into_iter().map(|job| unclaimed(job, "a")).collect()).await;
 }
 
-async fn claim_started(
+pub(super) async fn claim_started(
     store: &StoreHandle,
     owner: &Owner,
     max: usize,
@@ -53,7 +57,7 @@ async fn start_rest(store: &StoreHandle, owner: &Owner, jobs: &[ClaimedJob]) {
     assert!(!start(store, owner, claims).await.contains(&false));
 }
 
-async fn succeed(store: &StoreHandle, jobs: &[ClaimedJob]) {
+pub(super) async fn succeed(store: &StoreHandle, jobs: &[ClaimedJob]) {
     let ended = jobs.iter().map(|job| FinishedAttempt { claim: job.claim(), ..succeeded(0, 0) });
     assert!(!finish(store, ended.collect()).await.contains(&false));
 }

@@ -34,6 +34,7 @@ mod relay;
 mod released;
 mod restores;
 mod schema;
+mod snapshots;
 mod split;
 mod steps;
 mod store;

@@ -258,7 +258,7 @@ impl<'a> ExchangeCall<'a> {
             some(&ends.texts),
             self.start_stamp + starts.ids.len() as i64,
             self.claim.as_deref(),
-            self.claim.as_ref().and_then(|_| database.claim_memo()),
+            database.claim_memo(),
         )
     }
 }

@@ -22,22 +22,26 @@ IS_DUE_TO_RESUME:
 IS_FRESH:
     s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node)
 
--- The job holds a permit of its only limit key `key`, or has costs if `key` is ''. This matches the index `held_by_key`.
-HOLDS_PERMIT(key):
-    s.limit_key IS NOT NULL AND s.state + 0 = {CLAIMED} AND CASE WHEN s.limit_costs IS NULL THEN s.limit_key ELSE '' END = {key}
+-- The job was claimed by a transaction in `span`. Unlike `<@`, this is a condition for an index.
+IS_IN(span):
+    s.claimed_in >= lower({span}) AND s.claimed_in < upper({span})
 
 -- The result of `count_costs`, which a statement computes at most once. Without jobs with costs, it is one index probe.
 HELD_COSTS(pending):
-    (SELECT meshwork.count_costs({pending}) WHERE EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE {HOLDS_PERMIT('')}))
+    (SELECT meshwork.count_costs({pending}) WHERE EXISTS (SELECT FROM meshwork.permit_holders('')))
 
 -- The key of the wake `w` is still at its concurrency limit.
 IS_STILL_FULL:
-    (SELECT count(*) FROM (SELECT FROM ONLY meshwork.job_states s WHERE {HOLDS_PERMIT(w.key)} LIMIT w.full_at) s)
+    (SELECT count(*) FROM (SELECT FROM meshwork.permit_holders(w.key) LIMIT w.full_at) s)
     + coalesce(({HELD_COSTS('empty')} -> w.key ->> 0)::bigint, 0) >= w.full_at
 
 -- The caller becomes the owner of a due job, under a new fencing token.
 CLAIM(stamp):
-    state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = {stamp}, started_ms = me.unix_ms
+    state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = {stamp}, started_ms = me.unix_ms, {NOTE_CLAIM}
+
+-- Every update that makes a job claimed needs this, or limits would not count the job. An insert has it as a default.
+NOTE_CLAIM:
+    claimed_in = pg_current_xact_id()::text::bigint
 
 -- A job that this transaction has inserted as claimed has to wait after all. No node has seen its token.
 UNDO_CLAIM(state):
@@ -64,7 +68,7 @@ STORE_SUCCESSES:
     INSERT INTO meshwork.successes (state, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()})
     SELECT {SUCCEEDED}, result, finished_ms, started_ms, ran_ms, owner, attempts, {KEPT_COLUMNS()} FROM succeeded
 
--- The other columns of a success, except for `error`, `cause`, `suspect` and `postponement`, which it resets.
+-- The other columns of a success, except for `error`, `cause`, `suspect`, `postponement` and `claimed_in`, which it resets.
 KEPT_COLUMNS(of):
     {of}id, {of}seq, {of}handler, {of}tenant, {of}priority, {of}queue, {of}has_key, {of}is_message, {of}inherits, {of}affinity,
     {of}due_ms, {of}due_by, {of}expires_ms, {of}expires_by, {of}token, {of}stamp, {of}started, {of}crashes, {of}lapses,

@@ -141,6 +141,9 @@ BEGIN
         AND (is_repeat OR num_nonnulls(rare, new_jobs, start_ids, end_ids) > 0)
         AND meshwork.lock_lease(name, is_repeat OR (strpos(rare, '"undo":') > 0) IS TRUE);
     me := meshwork.identify(epoch, name, generation);
+    IF me.limit_scopes > 0 THEN
+        PERFORM meshwork.recall_spans(epoch, memory::jsonb);
+    END IF;
     IF is_repeat OR rare IS NOT NULL THEN
         lists := rare;
         debited := CASE WHEN is_repeat THEN meshwork.begin_repeat(me, stamp) END;
@@ -240,6 +243,9 @@ BEGIN
         END IF;
         IF me.limit_scopes & {RATE_LIMITS} > 0 AND released IS NOT NULL THEN
             PERFORM meshwork.refund(me, lists -> 'released', released);
+        END IF;
+        IF me.limit_scopes > 0 AND next_memory IS NOT NULL THEN
+            next_memory := meshwork.note_spans(epoch, memory::jsonb, next_memory::jsonb);
         END IF;
         IF me.limit_scopes & {HAS_PAUSES} > 0 AND request IS NOT NULL THEN
             PERFORM meshwork.sweep_pauses(me.steady_ms);

@@ -234,7 +234,7 @@ BEGIN
     END IF;
     search := meshwork.begin_search(me, memory);
     IF me.limits_version > 0 THEN
-        gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory, request), search.lanes, most);
+        gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory, request), search, memory, most);
     END IF;
     -- Jobs are promoted and unparked even in the lanes that the request excludes.
     IF (search.due_in_ms <= 0 OR gating.served <> '{}') IS NOT TRUE THEN

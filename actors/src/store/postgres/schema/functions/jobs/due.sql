@@ -192,7 +192,7 @@ BEGIN
             EXIT WHEN tenant IS NULL;
             low := meshwork.name_after(tenant);
             IF (noted ? tenant OR pg_column_size(noted) + pg_column_size(floors) < 16384) AND search.skipped -> tenant IS NULL THEN
-                noted := noted || jsonb_build_object(tenant, meshwork.floor_at(me, search, head.due_ms, head.seq));
+                noted := noted || jsonb_build_object(tenant, meshwork.floor_at(me, head.due_ms, head.seq) || search.period);
             END IF;
             IF head.due_ms IS NOT NULL
                 AND NOT search.skipped ?| ARRAY[tenant, search.handlers[nth] || ' ' || tenant, ' ' || lane || ' ' || tenant]

@@ -10,6 +10,8 @@
 --
 -- The floors are part of the *memory*, a JSON value that a claim returns to its node, and that the
 -- node sends with its next request. The server keeps no state between calls.
+--
+-- `limits/backlogs.sql` has the floors of parked jobs, and `limits/held.sql` their exact counterpart for claimed jobs.
 
 -- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
 CREATE OR REPLACE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
@@ -17,9 +19,9 @@ CREATE OR REPLACE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigin
 $$;
 
 -- Returns the floor of a range whose oldest job has this position, which is null if it has no job.
-CREATE OR REPLACE FUNCTION meshwork.floor_at(me meshwork.caller, search meshwork.search, due_ms bigint, seq bigint)
+CREATE OR REPLACE FUNCTION meshwork.floor_at(me meshwork.caller, due_ms bigint, seq bigint)
 RETURNS bigint[] LANGUAGE sql IMMUTABLE AS $$
-    SELECT least(ARRAY[due_ms, seq, search.period], ARRAY[me.steady_ms - {FLOOR_LAG_MS}, 0, search.period])
+    SELECT least(ARRAY[due_ms, seq], ARRAY[me.steady_ms - {FLOOR_LAG_MS}, 0])
 $$;
 
 -- Returns the position from which a range may have jobs with the caller's affinity.
@@ -39,7 +41,7 @@ CREATE OR REPLACE FUNCTION meshwork.note_own_floor(
 ) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     area text := r.lane || ' ' || level;
-    floor bigint[] := meshwork.floor_at(me, search, CASE WHEN first.is_own THEN first.due_ms END, first.seq);
+    floor bigint[] := meshwork.floor_at(me, CASE WHEN first.is_own THEN first.due_ms END, first.seq) || search.period;
 BEGIN
     RETURN search.floors || CASE WHEN search.floors -> area ? r.tenant THEN jsonb_build_object(
         area || ' own', coalesce(search.floors -> (area || ' own'), '{}') || jsonb_build_object(r.tenant, floor)
@@ -56,7 +58,7 @@ BEGIN
     -- Unlike an array literal, these constants follow a `REINDEX CONCURRENTLY`.
     FOREACH index IN ARRAY ARRAY[
         'meshwork.due'::regclass, 'meshwork.due_of'::regclass, 'meshwork.later'::regclass,
-        'meshwork.expiring'::regclass, 'meshwork.unsettled_pkey'::regclass
+        'meshwork.expiring'::regclass, 'meshwork.parked'::regclass, 'meshwork.unsettled_pkey'::regclass
     ] LOOP
         entries := entries + pg_stat_get_xact_tuples_returned(index);
         pages := pages + pg_stat_get_xact_blocks_fetched(index);

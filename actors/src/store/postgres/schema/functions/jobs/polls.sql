@@ -12,7 +12,7 @@ DECLARE
     next meshwork.due_level := meshwork.next_level(search, 32768, true);
 BEGIN
     due_in_ms := least(
-        search.due_in_ms, CASE WHEN me.limits_version > 0 THEN meshwork.gates_due_in(me, search.lanes, memory::jsonb) END
+        search.due_in_ms, CASE WHEN me.limits_version > 0 THEN meshwork.gates_due_in(me, epoch, search.lanes, memory::jsonb) END
     );
     tenants := '{}';
     WHILE next.level IS NOT NULL LOOP

@@ -115,7 +115,7 @@ BEGIN
             FROM jsonb_to_recordset(it.related) u(position integer, id uuid, claim boolean, start boolean, tenant text, serial_key text)
             WHERE EXISTS (SELECT FROM ONLY meshwork.job_states s WHERE s.id = u.id AND s.stamp = first_stamp + u.position OFFSET 0)
         )
-        UPDATE ONLY meshwork.job_states s SET started_ms = me.unix_ms, (state, owner, token, started, attempts) = (
+        UPDATE ONLY meshwork.job_states s SET started_ms = me.unix_ms, {NOTE_CLAIM}, (state, owner, token, started, attempts) = (
             SELECT CASE WHEN is_claimed THEN {CLAIMED} ELSE {QUEUED} END, CASE WHEN is_claimed THEN me.node END,
                 CASE WHEN is_claimed THEN me.token_floor ELSE 0 END, CASE WHEN is_claimed AND u.start THEN s.stamp END,
                 CASE WHEN is_claimed AND u.start THEN 1 ELSE 0 END

@@ -84,7 +84,9 @@ BEGIN
             r.value = '0' OR gating.savings <> '{}' AND r.key LIKE '0 %'
                 AND r.value::bigint <= (SELECT v.permits FROM meshwork.saved_before(gating.savings, substr(r.key, 3), NULL, NULL, NULL) v)
         ) THEN
-            r.key NOT LIKE '0 %' OR r.key = ANY (gating.contested) OR EXISTS (
+            r.key NOT LIKE '0 %' OR r.key = ANY (gating.contested) OR gating.floors IS NOT NULL AND EXISTS (
+                SELECT FROM unnest(gating.lanes) lane WHERE gating.floors ? meshwork.backlog_name(ROW(substr(r.key, 3), lane)::meshwork.backlog)
+            ) OR EXISTS (
                 SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = substr(r.key, 3) AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             )
@@ -296,8 +298,8 @@ BEGIN
 END $$;
 
 -- Ends a claim. Returns the labels of the gates that its jobs may have passed, those of the scarce ones among them, and
--- what the node has to remember: 'key_rounds', 'is_tight', and in 'gate_ms' when to claim again. `work` is the number of jobs
--- and tenants that explain index reads, although they were not claimed.
+-- what the node has to remember: 'key_rounds', 'is_tight', 'parked', and in 'gate_ms' when to claim again. `work` is the number of
+-- jobs and tenants that explain index reads, although they were not claimed.
 CREATE OR REPLACE FUNCTION meshwork.end_gating(
     me meshwork.caller, gating meshwork.gating, most integer, OUT gates text[], OUT scarce text[], OUT memory jsonb,
     OUT work integer
@@ -319,6 +321,7 @@ BEGIN
     memory := jsonb_build_object(
         'key_rounds', CASE WHEN pg_column_size(gating.key_rounds) > 16384 THEN '{}' ELSE gating.key_rounds END,
         'is_tight', gating.is_tight AND me.limit_scopes & {KEYLESS_LIMITS} > 0,
+        'parked', gating.floors,
         'gate_ms', CASE WHEN gating.is_crowded THEN me.steady_ms ELSE gating.retry_ms END
     );
 END $$;
@@ -327,9 +330,9 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.held_gates(me meshwork.caller, stamps int8range) RETURNS meshwork.gate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT DISTINCT g FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
+        SELECT DISTINCT g FROM meshwork.claims_of(me.node) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
             meshwork.gate_of(v.scope, v.name) g
-        WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps
+        WHERE s.stamp <@ stamps
     );
 END $$;
 
@@ -373,8 +376,8 @@ BEGIN
     -- The measurement has counted the new claims, and so do the needs.
     WITH places AS MATERIALIZED (
         SELECT s.id, v.scope || ' ' || v.name COLLATE "default" AS label
-        FROM ONLY meshwork.job_states s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
-        WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.stamp <@ stamps AND (s.stamp - first_stamp IN (SELECT unnest(it.made))) IS TRUE
+        FROM meshwork.claims_of(me.node) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
+        WHERE s.stamp <@ stamps AND (s.stamp - first_stamp IN (SELECT unnest(it.made))) IS TRUE
     ),
     closed AS MATERIALIZED (
         SELECT jsonb_object_agg(c.label, true) AS labels FROM (

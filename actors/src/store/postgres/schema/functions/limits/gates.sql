@@ -54,7 +54,7 @@ BEGIN
         SELECT jsonb_object_agg(u.key, ARRAY[u.jobs, coalesce(u.unstarted, 0)]) FROM (
             SELECT c.key, count(*) AS jobs,
                 sum(c.value::integer) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
-            FROM ONLY meshwork.job_states s, jsonb_each(s.limit_costs) c WHERE {HOLDS_PERMIT('')} GROUP BY 1
+            FROM meshwork.permit_holders('') s, jsonb_each(s.limit_costs) c GROUP BY 1
         ) u
     );
 END $$;
@@ -84,7 +84,7 @@ LANGUAGE sql STABLE AS $$
                 SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
                 WHERE b.scope = g.scope AND b.name = g.name AND b.interval_us = g.interval_us
             ), 0) END AS debt_us
-        FROM ONLY meshwork.job_states s WHERE g.scope = 0 AND {HOLDS_PERMIT(g.name)}
+        FROM meshwork.permit_holders(g.name) s WHERE g.scope = 0
     ) u,
     LATERAL (SELECT int8larger(g.burst - (u.debt_us + g.interval_us - 1) / g.interval_us - u.unstarted, 0) AS tokens) f,
     LATERAL (SELECT greatest(least(g.concurrency - u.jobs, f.tokens), 0) AS room) r,
@@ -99,7 +99,7 @@ BEGIN
             SELECT v.scope, v.name, sum(s.jobs) AS jobs, sum(s.unstarted) AS unstarted FROM (
                 SELECT s.tenant, s.queue, s.handler, count(*) AS jobs,
                     count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
-                FROM ONLY meshwork.job_states s WHERE s.state = {CLAIMED} GROUP BY 1, 2, 3
+                FROM meshwork.claimed_jobs() s GROUP BY 1, 2, 3
             ) s, meshwork.names_of(scopes, NULL, NULL, s.tenant, s.queue, s.handler) v
             GROUP BY 1, 2
         ) u
@@ -177,7 +177,10 @@ CREATE TYPE meshwork.gating AS (
     -- Whether the claim has found a kept saving, or has taken or parked a job for which costs or savings mattered.
     has_costs boolean,
     -- The backlogs whose offered jobs have moved to a key that is not narrower.
-    resting meshwork.backlog[]
+    resting meshwork.backlog[],
+    -- The floors of parked jobs (see `backlogs.sql`), and the served backlogs that may have jobs below theirs.
+    floors jsonb,
+    skimmed meshwork.backlog[]
 );
 
 CREATE OR REPLACE FUNCTION meshwork.begin_gating(pending int8range, memory jsonb, request jsonb DEFAULT NULL) RETURNS meshwork.gating
@@ -186,7 +189,7 @@ LANGUAGE sql IMMUTABLE AS $$
         pending, NULL, '{}', '{}', -1, false, '{}', coalesce(memory -> 'key_rounds', '{}'),
         (memory -> 'is_tight' = 'true') IS TRUE,
         '{}', '{}', '{}', '{}', false, 0, 0, NULL, CASE WHEN request ? 'yields_except' THEN request END, NULL, '{}', '{}', '{}',
-        '{}', '{}', '{}', false, '{}'
+        '{}', '{}', '{}', false, '{}', NULL, NULL
     )::meshwork.gating
 $$;
 
@@ -278,9 +281,8 @@ BEGIN
     INSERT INTO meshwork.limit_buckets AS b (scope, name, interval_us, full_us)
     SELECT g.scope, g.name, g.interval_us, now_us + n.starts * g.interval_us FROM (
         SELECT v.scope, v.name, sum(s.starts * v.cost)::bigint AS starts FROM (
-            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler, count(*) AS starts FROM ONLY meshwork.job_states s
-            WHERE s.state = {CLAIMED} AND s.owner = me.node AND s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE
-                AND NOT {RESUMES}
+            SELECT s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler, count(*) AS starts FROM meshwork.claims_of(me.node) s
+            WHERE s.started <@ stamps AND (s.id = ANY (debited)) IS NOT TRUE AND NOT {RESUMES}
             GROUP BY 1, 2, 3, 4, 5
         ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2

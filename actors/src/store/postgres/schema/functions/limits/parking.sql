@@ -13,7 +13,7 @@
 
 CREATE OR REPLACE FUNCTION meshwork.has_wakes() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.seq > 0);
+    RETURN EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.seq > 0 ORDER BY w.seq DESC OFFSET 0);
 END $$;
 
 -- Decides which new jobs of an exchange are inserted as parked: those of a key that has a backlog, or more new jobs
@@ -136,21 +136,23 @@ BEGIN
     INTO gating.moved, gating.grown, gating.drawn, gating.resting, gating.has_costs FROM free f;
 END $$;
 
--- Finds the backlogs in `lanes` whose key may have room: those whose time has come, and those that were added or last
+-- Finds the backlogs in the search's lanes whose key may have room: those whose time has come, and those that were added or last
 -- checked under other rules. A key that is at its concurrency limit costs one index probe.
-CREATE OR REPLACE FUNCTION meshwork.find_backlogs(me meshwork.caller, INOUT gating meshwork.gating, lanes integer[], most integer)
-LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshwork.find_backlogs(
+    me meshwork.caller, INOUT gating meshwork.gating, search meshwork.search, memory jsonb, most integer
+) LANGUAGE plpgsql AS $$
 DECLARE
     budget CONSTANT integer := greatest(most, 32);
 BEGIN
-    gating.lanes := lanes;
+    gating.lanes := search.lanes;
+    gating.floors := CASE WHEN search.floors IS NOT NULL THEN meshwork.recall_floors(search, memory) END;
     IF NOT meshwork.has_wakes() THEN
         RETURN;
     END IF;
     SELECT coalesce(array_agg(DISTINCT ROW(w.key, w.lane)::meshwork.backlog), '{}'), coalesce(max(w.nth) = budget, false),
         count(w.kept_for) > 0
     INTO gating.served, gating.is_crowded, gating.has_costs
-    FROM unnest(lanes) l(lane) CROSS JOIN LATERAL (
+    FROM unnest(search.lanes) l(lane) CROSS JOIN LATERAL (
         SELECT *, row_number() OVER () AS nth FROM (
             SELECT w.key, w.lane, w.kept_for FROM meshwork.limit_wakes w
             WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
@@ -164,24 +166,14 @@ BEGIN
     ) w;
 END $$;
 
--- Lists the parked and offered jobs of a backlog. The planner inlines this.
-CREATE OR REPLACE FUNCTION meshwork.parked_jobs(b meshwork.backlog) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT * FROM ONLY meshwork.job_states s
-    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-$$;
-
 -- Lists the first jobs of a backlog in the order of a turn: `lower_job`, and up to `most` each of the tenant `served`, of the
 -- tenants after it, of those before it, and of the priorities below `level`.
-CREATE OR REPLACE FUNCTION meshwork.in_turn(b meshwork.backlog, level smallint, served text, lower_job uuid, most integer)
+CREATE OR REPLACE FUNCTION meshwork.in_turn(b meshwork.backlog, floors jsonb, level smallint, served text, lower_job uuid, most integer)
 RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
     (SELECT * FROM ONLY meshwork.job_states s WHERE s.id = lower_job)
-    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant = served ORDER BY s.due_ms, s.seq LIMIT most)
-    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant > served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
-    UNION ALL (SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority = level AND s.tenant < served ORDER BY s.tenant, s.due_ms, s.seq LIMIT most)
-    UNION ALL (
-        SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < level AND s.id IS DISTINCT FROM lower_job
-        ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most
-    )
+    UNION ALL SELECT s.* FROM (VALUES (served, meshwork.name_after(served)), (meshwork.name_after(served), NULL), ('', served)) t(low, high)
+        CROSS JOIN LATERAL (SELECT * FROM meshwork.parked_at(b, floors, level, t.low, t.high) LIMIT most) s
+    UNION ALL (SELECT * FROM meshwork.parked_below(b, floors, level) s WHERE s.id IS DISTINCT FROM lower_job LIMIT most)
 $$;
 
 -- Finds the highest priority of a backlog and the tenant whose turn it is. `round` is that priority's entry in
@@ -189,24 +181,25 @@ $$;
 -- `lower_turns` is the backlog's `LowerTurns` after the turn, as [waited, priority, tenant]. `store::limits::turns` in
 -- `meshwork-protocol` is the specification.
 CREATE OR REPLACE FUNCTION meshwork.next_turn(
-    b meshwork.backlog, key_rounds jsonb, OUT round jsonb, OUT level smallint, OUT served text, OUT lower_job uuid, OUT lower_turns jsonb
+    b meshwork.backlog, floors jsonb, key_rounds jsonb,
+    OUT round jsonb, OUT level smallint, OUT served text, OUT lower_job uuid, OUT lower_turns jsonb
 ) LANGUAGE plpgsql {INDEX_ORDER} AS $$
 DECLARE
     successor text;
     last_level smallint;
     last_tenant text;
 BEGIN
-    SELECT s.priority, s.tenant INTO level, served FROM meshwork.parked_jobs(b) s ORDER BY s.priority DESC, s.tenant LIMIT 1;
+    SELECT s.priority, s.tenant INTO level, served FROM meshwork.parked_below(b, floors, 32768) s LIMIT 1;
     round := key_rounds -> (b.lane || ' ' || level || ' ' || b.key);
     IF round IS NOT NULL THEN
-        SELECT s.tenant INTO successor FROM meshwork.parked_jobs(b) s
-        WHERE s.priority = level AND s.tenant > round ->> 0 AND s.tenant <= round ->> 1 ORDER BY s.tenant LIMIT 1;
+        SELECT s.tenant INTO successor
+        FROM meshwork.parked_at(b, floors, level, meshwork.name_after(round ->> 0), meshwork.name_after(round ->> 1)) s LIMIT 1;
         served := coalesce(successor, served);
     END IF;
-    IF successor IS NULL THEN
-        SELECT jsonb_build_array('', s.tenant, 0) INTO round FROM meshwork.parked_jobs(b) s WHERE s.priority = level ORDER BY s.tenant DESC LIMIT 1;
+    IF successor IS NULL AND level IS NOT NULL THEN
+        round := jsonb_build_array('', meshwork.last_tenant(b, floors, level), 0);
     END IF;
-    SELECT s.id INTO lower_job FROM meshwork.parked_jobs(b) s WHERE s.priority < level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1;
+    SELECT s.id INTO lower_job FROM meshwork.parked_below(b, floors, level) s LIMIT 1;
     IF lower_job IS NULL THEN
         RETURN;
     END IF;
@@ -219,12 +212,10 @@ BEGIN
     last_level := (lower_turns -> 1)::smallint;
     last_tenant := lower_turns ->> 2;
     IF last_level < level THEN
-        lower_job := coalesce((
-            SELECT s.id FROM meshwork.parked_jobs(b) s WHERE s.priority = last_level AND s.tenant > last_tenant
-            ORDER BY s.tenant, s.due_ms, s.seq LIMIT 1
-        ), (
-            SELECT s.id FROM meshwork.parked_jobs(b) s WHERE s.priority < last_level ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1
-        ), lower_job);
+        lower_job := coalesce(
+            (SELECT s.id FROM meshwork.parked_at(b, floors, last_level, meshwork.name_after(last_tenant), NULL) s LIMIT 1),
+            (SELECT s.id FROM meshwork.parked_below(b, floors, last_level) s LIMIT 1), lower_job
+        );
     END IF;
     SELECT jsonb_build_array(0, s.priority, s.tenant) INTO lower_turns FROM ONLY meshwork.job_states s WHERE s.id = lower_job;
 END $$;
@@ -253,6 +244,7 @@ DECLARE
     -- The savings before this claim's turns, which replace those of their backlogs.
     earlier meshwork.saving[] := '{}';
     r record;
+    floor jsonb;
 BEGIN
     -- Without the lock, two nodes that each finish a job would both offer the same next job.
     gating := meshwork.lock_gates(me, gating, ARRAY(
@@ -260,6 +252,9 @@ BEGIN
             meshwork.measure(g, NULL, gating.pending, me.steady_ms) m
         WHERE m.room > 0
     ));
+    IF gating.floors <> '{}' THEN
+        gating := meshwork.raise_floors(me, gating);
+    END IF;
     IF gating.has_costs OR gating.savings <> '{}' THEN
         kept := meshwork.renew_kept(me, gating.served);
         earlier := kept || ARRAY(
@@ -277,7 +272,7 @@ BEGIN
             SELECT g FROM (
                 SELECT DISTINCT v.* FROM unnest(gating.served) b CROSS JOIN LATERAL (
                     SELECT DISTINCT s.tenant, s.queue
-                    FROM meshwork.next_turn(b, gating.key_rounds) t, meshwork.in_turn(b, t.level, t.served, t.lower_job, 257) s
+                    FROM meshwork.next_turn(b, gating.floors, gating.key_rounds) t, meshwork.in_turn(b, gating.floors, t.level, t.served, t.lower_job, 257) s
                 ) s, meshwork.names_of(me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}), NULL, NULL, s.tenant, s.queue, NULL) v
             ) v, meshwork.gate_of(v.scope, v.name) g
         ));
@@ -292,7 +287,7 @@ BEGIN
                     ELSE least(coalesce((gating.rooms ->> g.label)::integer, 0), (request ->> 'max')::integer, share)
                 END AS jobs OFFSET 0
             ) n
-            CROSS JOIN LATERAL meshwork.next_turn(b, gating.key_rounds) t WHERE n.jobs > 0
+            CROSS JOIN LATERAL meshwork.next_turn(b, gating.floors, gating.key_rounds) t WHERE n.jobs > 0
         ),
         turns AS MATERIALIZED (
             SELECT s.*, b.key, b.is_gated AND NOT s.is_paused AS is_gated, b.tokens IS NOT NULL AS has_rate, (s.total > b.tokens) IS TRUE AS lacks_tokens,
@@ -306,7 +301,7 @@ BEGIN
                     (me.limit_scopes & {HAS_PAUSES} > 0 AND meshwork.pause_end(1, s.tenant) > me.steady_ms) IS TRUE AS is_paused FROM (
                         SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, coalesce(s.queue, 'default') AS queue,
                             s.seq, coalesce((s.limit_costs -> b.key)::integer, 1) AS cost
-                        FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, b.level, b.served, b.lower_job, b.jobs + 256) s
+                        FROM meshwork.in_turn(ROW(b.key, b.lane)::meshwork.backlog, gating.floors, b.level, b.served, b.lower_job, b.jobs + 256) s
                     ) s
                     WHERE NOT b.is_gated OR (
                         skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
@@ -335,10 +330,10 @@ BEGIN
                 affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
             FROM free f WHERE s.id = ANY (ARRAY[f.id])
         )
-        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(f.due_ms) AS due_ms, count(*) AS jobs, NULL::jsonb AS round,
-            NULL::meshwork.saving AS saving
-        FROM firsts f GROUP BY f.handler, f.priority, f.tenant
-        UNION ALL SELECT b.lane || ' ' || v.part || ' ' || b.key, NULL, NULL, NULL, v.round, NULL FROM b CROSS JOIN LATERAL (
+        SELECT f.handler || ' ' || f.priority AS area, f.tenant, min(ARRAY[f.due_ms, f.seq]) AS oldest, count(*) AS jobs, NULL::jsonb AS round,
+            NULL::meshwork.saving AS saving, ROW(f.key, f.handler)::meshwork.backlog AS backlog, f.priority
+        FROM firsts f GROUP BY f.key, f.handler, f.priority, f.tenant
+        UNION ALL SELECT b.lane || ' ' || v.part || ' ' || b.key, NULL, NULL, NULL, v.round, NULL, NULL, NULL FROM b CROSS JOIN LATERAL (
             -- The round does not advance in a turn of a lower priority, or the same tenant might lose its turn in every round.
             SELECT b.level::text, meshwork.after_turn(b.round, b.served, meshwork.weight(request, b.served)) WHERE b.lower_job IS NULL
             UNION ALL SELECT 'lower', b.lower_turns WHERE b.lower_turns IS NOT NULL OR gating.key_rounds ? (b.lane || ' lower ' || b.key)
@@ -348,9 +343,9 @@ BEGIN
             t.key, t.handler, CASE WHEN t.is_closed OR NOT (t.fits OR t.lacks_tokens) THEN 0 ELSE t.need END,
             CASE WHEN t.fits THEN me.steady_ms ELSE least(t.ready_ms, me.steady_ms + {WAKE_FALLBACK_MS}) END + {WAKE_FALLBACK_MS},
             ARRAY[-t.priority::bigint, coalesce(v.since_ms, me.steady_ms), t.seq], NULL
-        )::meshwork.saving FROM turns t, LATERAL (SELECT meshwork.saved_since(earlier, t.key, t.seq) AS since_ms) v
+        )::meshwork.saving, NULL, NULL FROM turns t, LATERAL (SELECT meshwork.saved_since(earlier, t.key, t.seq) AS since_ms) v
         WHERE t.nth = 1 AND (NOT t.fits OR t.has_rate AND (t.need > 1 OR v.since_ms IS NOT NULL))
-        UNION ALL SELECT NULL, NULL, NULL, 0, NULL, NULL WHERE EXISTS (SELECT FROM turns t WHERE t.nth > 1 AND NOT t.fits)
+        UNION ALL SELECT NULL, NULL, NULL, 0, NULL, NULL, NULL, NULL WHERE EXISTS (SELECT FROM turns t WHERE t.nth > 1 AND NOT t.fits)
     LOOP
         IF r.area IS NULL AND r.jobs = 0 THEN
             -- A turn has ended at a costly job. The key has to save for it next, even if no offered job has costs.
@@ -369,11 +364,12 @@ BEGIN
             CONTINUE;
         END IF;
         gating.moved := gating.moved + r.jobs;
+        CONTINUE WHEN search.floors IS NULL;
+        gating.floors := meshwork.add_range(gating.floors, r.backlog, r.priority, r.tenant);
         -- The jobs keep their due times, which are below the floors of their ranges.
-        IF (search.floors -> r.area -> r.tenant ->> 0)::bigint >= r.due_ms THEN
-            search.floors := jsonb_set(
-                search.floors, ARRAY[r.area, r.tenant], jsonb_build_array(r.due_ms, 0, search.floors -> r.area -> r.tenant -> 2)
-            );
+        floor := search.floors -> r.area -> r.tenant;
+        IF floor IS NOT NULL AND ARRAY[(floor -> 0)::bigint, (floor -> 1)::bigint] > r.oldest THEN
+            search.floors := jsonb_set(search.floors, ARRAY[r.area, r.tenant], to_jsonb(r.oldest) || (floor -> 2));
         END IF;
         search.floors := search.floors #- ARRAY[r.area || ' own', r.tenant];
     END LOOP;
@@ -386,6 +382,8 @@ END $$;
 -- jobs. So is a backlog that still has room, unless there are too many: it then rests for a second, or until its
 -- offered jobs have been claimed. If a key has gained room since the claim measured it, nodes claim again at once. The
 -- backlog of a paused key rests until the pause ends.
+--
+-- Only a search from the beginning shows that a backlog is empty, so one that was read from its floors keeps its row.
 --
 -- A kept saving has a row even if no job is parked. Nodes claim again when it has its tokens, or after a second to renew it. They also do after a job with costs has
 -- joined or left a backlog, so that the key saves for its next job.
@@ -404,9 +402,7 @@ BEGIN
                 WHEN NOT gating.is_crowded AND (m.room > 0 OR m.unstarted > 0) THEN 0
                 WHEN m.room = 0 THEN m.token_ms
                 WHEN b.has_changed AND (
-                    SELECT s.state <> {QUEUED} FROM ONLY meshwork.job_states s
-                    WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
-                    ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT 1
+                    SELECT s.state <> {QUEUED} FROM meshwork.parked_below(ROW(b.key, b.lane)::meshwork.backlog, gating.floors, 32768) s LIMIT 1
                 ) THEN now_ms
                 ELSE now_ms + {WAKE_FALLBACK_MS}
             END AS check_ms,
@@ -418,7 +414,7 @@ BEGIN
                 WHEN n.ready_ms IS NOT NULL THEN n.ready_ms
                 WHEN m.room = 0 AND m.is_full IS NOT TRUE THEN m.wake_ms
             END AS wake_ms, v.tokens AS saved_tokens, v.until_ms AS saved_until_ms, v.place AS saved_for, v.kept_for,
-            v.kept_for IS NOT NULL OR EXISTS (
+            v.kept_for IS NOT NULL OR (g.label IS NOT NULL AND ROW(b.key, b.lane)::meshwork.backlog = ANY (gating.skimmed)) IS TRUE OR EXISTS (
                 SELECT FROM ONLY meshwork.job_states s
                 WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {FAILED}) OFFSET 0
             ) AS is_needed
@@ -473,9 +469,10 @@ END $$;
 --
 -- One node may park a job while another finishes the job that it waits for. Neither transaction sees the other, but
 -- both nodes ask afterwards, and the later one finds that the key is no longer full.
-CREATE OR REPLACE FUNCTION meshwork.gates_due_in(me meshwork.caller, lanes integer[], memory jsonb) RETURNS bigint
+CREATE OR REPLACE FUNCTION meshwork.gates_due_in(me meshwork.caller, epoch bigint, lanes integer[], memory jsonb) RETURNS bigint
 LANGUAGE plpgsql AS $$
 BEGIN
+    PERFORM meshwork.recall_spans(epoch, memory);
     RETURN least((memory ->> 'gate_ms')::bigint, (
         SELECT min(least((
             SELECT w.wake_ms FROM meshwork.limit_wakes w WHERE w.lane::bigint = l.lane AND w.wake_ms IS NOT NULL
