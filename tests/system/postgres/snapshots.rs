@@ -116,8 +116,8 @@ async fn old_and_late_claims_count_against_a_limit() {
         stalled.batch_execute(&claim).await.unwrap();
         for n in 0..6 {
             let mut spec = job(n);
-            spec.terms.serial = (n % 2 == 0).then(|| n.to_string());
-            insert(&t.store, &a, vec![NewJob { spec, ..claimed(n, &a) }]).await;
+            spec.terms.serial = (n % 2 == 0).then(|| n.to_string().into());
+            insert(&t.store, &a, vec![NewJob { spec: spec.into(), ..claimed(n, &a) }]).await;
             narrow().await;
         }
         t.clock.advance(Duration::from_secs(1));
