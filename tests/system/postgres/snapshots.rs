@@ -17,7 +17,7 @@ const HISTORY: i64 = 12_000;
 const JOBS: u64 = 120;
 
 /// Begins a transaction that has both a snapshot and an id, and leaves behind it the index entries
-/// of [`HISTORY`] jobs like those of [`mixed`], which were parked and then claimed.
+/// of [`HISTORY`] jobs like those of [`mixed`], which were parked singly and then claimed.
 async fn old_snapshot(t: &Subject) -> tokio_postgres::Client {
     let report = client(t).await;
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()";
@@ -27,7 +27,10 @@ async fn old_snapshot(t: &Subject) -> tokio_postgres::Client {
         SELECT md5(n::text)::uuid, 10, 0, 1, h.seq, n % 2, 0, 9, 't' || n % 3, 'hot'
         FROM generate_series(1, {HISTORY}) n, meshwork.handlers h WHERE h.name = 'digest';
         UPDATE meshwork.job_states SET state = 2, due_by = 1, owner = (SELECT seq FROM meshwork.nodes WHERE id = 'a') WHERE due_ms = 10;
-        DELETE FROM meshwork.job_states WHERE due_ms = 10"
+        DELETE FROM meshwork.job_states WHERE due_ms = 10;
+        INSERT INTO meshwork.limit_wakes (key, lane, rules)
+        SELECT 'hot', h.seq, n % 2 FROM generate_series(1, {HISTORY}) n, meshwork.handlers h WHERE h.name = 'digest';
+        DELETE FROM meshwork.limit_wakes"
     );
     SERVER.ask(&t.database(), &history);
     skip_transactions(t);
@@ -82,6 +85,9 @@ async fn limits_skip_dead_index_entries_kept_by_an_old_snapshot() {
         };
         let held = read_statistic(&t, &read("'held', 'held_by_key'")).await / HISTORY;
         assert!(held < 12, "{target:?}: the entries of claimed jobs were read {held} times");
+        let wakes = read("'wakes_of_keys', 'wakes_to_check', 'wakes_by_span', 'limit_wakes_pkey'");
+        let wakes = SERVER.ask(&t.database(), &wakes).parse::<i64>().unwrap() / HISTORY;
+        assert!(wakes < 20, "{target:?}: the entries of wakes were read {wakes} times");
         // The floors of parked jobs end with their period, so this number depends on the machine.
         let parked = SERVER.ask(&t.database(), &read("'parked'")).parse::<i64>().unwrap() / HISTORY;
         assert!(
@@ -130,6 +136,26 @@ async fn old_and_late_claims_count_against_a_limit() {
         assert_eq!(claim_due(&t.store, &a, 99).await.len(), 12, "{target:?}");
         narrow().await;
     }
+}
+
+#[test_macros::actix]
+async fn job_that_a_long_transaction_has_parked_starts_after_the_commit() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t.store, "hot", Limit::new().concurrency(1)).await;
+    insert_all(&t.store, &a, (0..5).map(|n| limited(n, "hot"))).await;
+    let app = client(&t).await;
+    let enqueue = "BEGIN; SELECT meshwork.enqueue('digest', '1', limit_key => 'hot')";
+    app.batch_execute(enqueue).await.unwrap();
+    for due in [1, 1, 1, 1, 1, 0] {
+        skip_transactions(&t);
+        let jobs = claim_started(&t.store, &a, 9, 9).await;
+        assert_eq!(jobs.len(), due);
+        succeed(&t.store, &jobs).await;
+    }
+    app.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(SERVER.ask(&t.database(), "SELECT due_by FROM ONLY meshwork.job_states"), "9");
+    assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
 }
 
 #[test_macros::actix]

@@ -648,12 +648,16 @@ CREATE TABLE meshwork.limit_wakes (
     saved_until_ms bigint,
     saved_for bigint[],
     -- That job's id, if it waits at another key.
-    kept_for uuid
+    kept_for uuid,
+    -- The id of the inserting transaction. See `functions/limits/held.sql`.
+    added_in bigint NOT NULL DEFAULT pg_current_xact_id()::text::bigint
 ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 1000);
 -- The lanes in which a key has parked jobs.
-CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (lane + 0));
+CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (CASE WHEN check_ms = 0 THEN added_in ELSE -1 END));
 -- The keys that a claim must check.
-CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms);
+CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms, added_in);
+-- All wakes: those that wait for a time, and then the others by transaction.
+CREATE INDEX wakes_by_span ON meshwork.limit_wakes (((CASE WHEN check_ms = 0 THEN added_in ELSE -1 END) + 0));
 -- The time of a lane's next wake-up.
 CREATE INDEX wakes_by_time ON meshwork.limit_wakes ((lane::bigint), wake_ms) WHERE wake_ms IS NOT NULL;
 

@@ -22,9 +22,13 @@ IS_DUE_TO_RESUME:
 IS_FRESH:
     s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node)
 
--- The job was claimed by a transaction in `span`. Unlike `<@`, this is a condition for an index.
-IS_IN(span):
-    s.claimed_in >= lower({span}) AND s.claimed_in < upper({span})
+-- Unlike `<@`, this is a condition for an index.
+IS_IN(id, span):
+    {id} >= lower({span}) AND {id} < upper({span})
+
+-- The position of the wake `w` among the spans. A wake that waits for a time has the position -1.
+WAKE_POSITION:
+    (CASE WHEN w.check_ms = 0 THEN w.added_in ELSE -1 END)
 
 -- The result of `count_costs`, which a statement computes at most once. Without jobs with costs, it is one index probe.
 HELD_COSTS(pending):

@@ -139,3 +139,9 @@ CREATE INDEX resuming ON meshwork.job_states ((handler::bigint), priority DESC, 
     WHERE postponement <= {REPLAY} AND error IS NULL AND (state + 0 = {QUEUED} OR state + 0 = {SCHEDULED} AND due_by + 0 = {PARKED});
 CREATE INDEX held_by_key ON meshwork.job_states ((CASE WHEN limit_costs IS NULL THEN limit_key ELSE '' END), claimed_in)
     WHERE limit_key IS NOT NULL AND state + 0 = {CLAIMED};
+
+ALTER TABLE meshwork.limit_wakes ADD COLUMN added_in bigint NOT NULL DEFAULT pg_current_xact_id()::text::bigint;
+DROP INDEX meshwork.wakes_of_keys, meshwork.wakes_to_check;
+CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (CASE WHEN check_ms = 0 THEN added_in ELSE -1 END));
+CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms, added_in);
+CREATE INDEX wakes_by_span ON meshwork.limit_wakes (((CASE WHEN check_ms = 0 THEN added_in ELSE -1 END) + 0));

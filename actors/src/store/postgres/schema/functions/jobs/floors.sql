@@ -11,7 +11,7 @@
 -- The floors are part of the *memory*, a JSON value that a claim returns to its node, and that the
 -- node sends with its next request. The server keeps no state between calls.
 --
--- `limits/backlogs.sql` has the floors of parked jobs, and `limits/held.sql` their exact counterpart for claimed jobs.
+-- `limits/backlogs.sql` has the floors of parked jobs, and `limits/held.sql` their exact counterpart for claimed jobs and wakes.
 
 -- Returns a floor that is a single number: 'due_ms' for due and expiry times, or 'unsettled'.
 CREATE OR REPLACE FUNCTION meshwork.floor(memory jsonb, name text) RETURNS bigint LANGUAGE sql AS $$

@@ -356,7 +356,7 @@ BEGIN
     ) d, meshwork.gate_of(d.scope, d.name) g, LATERAL (SELECT least(g.concurrency, g.burst) AS size) c, LATERAL (
         SELECT d.is_wanted AND is_plain AND d.jobs <= c.size / 2 AND NOT (
             -- A serial job is not parked with the others of its limit key, but must not overtake them either.
-            it.heads IS NOT NULL AND d.scope = 0 AND EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = d.name OFFSET 0)
+            it.heads IS NOT NULL AND d.scope = 0 AND EXISTS (SELECT FROM meshwork.wakes_of(d.name) OFFSET 0)
         ) AS is_open OFFSET 0
     ) o;
 END $$;

@@ -241,7 +241,7 @@ BEGIN
         gating.savings || ARRAY(
             SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for, w.kept_for)::meshwork.saving
             FROM unnest(gates) k CROSS JOIN LATERAL (
-                SELECT * FROM meshwork.limit_wakes w WHERE w.key = k.name AND w.saved_until_ms > now_ms OFFSET 0
+                SELECT * FROM meshwork.wakes_of(k.name) w WHERE w.saved_until_ms > now_ms OFFSET 0
             ) w WHERE k.scope = 0 AND (SELECT meshwork.has_wakes()) ORDER BY w.key, w.lane, w.seq DESC
         )
     INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms, gating.tokens, gating.empty_us, gating.savings
@@ -311,7 +311,7 @@ BEGIN
     -- Parked jobs would otherwise wait for the token that was next.
     woken AS (
         INSERT INTO meshwork.limit_wakes (key, lane)
-        SELECT DISTINCT w.key, w.lane FROM meshwork.limit_wakes w WHERE w.key = ANY (ARRAY(SELECT name FROM undone WHERE scope = 0))
+        SELECT DISTINCT w.key, w.lane FROM undone u, meshwork.wakes_of(u.name) w WHERE u.scope = 0
     )
     UPDATE meshwork.limit_buckets b SET full_us = b.full_us - greatest(u.starts * b.interval_us - 1000 * u.held_ms, 0)
     FROM undone u WHERE b.ctid = (

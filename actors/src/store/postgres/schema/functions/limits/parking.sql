@@ -13,7 +13,7 @@
 
 CREATE OR REPLACE FUNCTION meshwork.has_wakes() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.seq > 0 ORDER BY w.seq DESC OFFSET 0);
+    RETURN EXISTS (SELECT FROM meshwork.wake_positions(meshwork.spans('wakes') || int8range(-1, 0)));
 END $$;
 
 -- Decides which new jobs of an exchange are inserted as parked: those of a key that has a backlog, or more new jobs
@@ -42,7 +42,7 @@ BEGIN
             HAVING count(*) > 1 OR has_backlogs
         ) k, meshwork.gate_of(0, k.key) g
         WHERE cardinality(k.nths) > least(g.concurrency, g.burst)
-            OR EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = k.key OFFSET 0)
+            OR EXISTS (SELECT FROM meshwork.wakes_of(k.key) OFFSET 0)
     ),
     wakes AS (INSERT INTO meshwork.limit_wakes (key, lane) SELECT f.key, meshwork.lane(f.handler, f.queue) FROM floods f)
     SELECT array_agg(f.is_parked ORDER BY f.nth) INTO flags FROM (
@@ -80,7 +80,7 @@ BEGIN
     END IF;
     IF jobs < 0 THEN
         RETURN true;
-    ELSIF jobs < capacity AND NOT EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.key = of_key) THEN
+    ELSIF jobs < capacity AND NOT EXISTS (SELECT FROM meshwork.wakes_of(of_key)) THEN
         RETURN set_config(setting, jobs + 1 || ' ' || backlog, true) IS NULL;
     END IF;
     INSERT INTO meshwork.limit_wakes (key, lane) VALUES (of_key, lane);
@@ -154,14 +154,15 @@ BEGIN
     INTO gating.served, gating.is_crowded, gating.has_costs
     FROM unnest(search.lanes) l(lane) CROSS JOIN LATERAL (
         SELECT *, row_number() OVER () AS nth FROM (
-            SELECT w.key, w.lane, w.kept_for FROM meshwork.limit_wakes w
-            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms <= me.steady_ms
-                AND (w.full_at IS NULL OR NOT ({IS_STILL_FULL}))
-            ORDER BY w.check_ms LIMIT budget
+            SELECT w.key, w.lane, w.kept_for FROM (
+                SELECT * FROM meshwork.open_wakes(l.lane, me.limits_version) UNION ALL (
+                    SELECT * FROM meshwork.limit_wakes w
+                    WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms BETWEEN 1 AND me.steady_ms ORDER BY w.check_ms
+                ) OFFSET 0
+            ) w WHERE w.full_at IS NULL OR NOT ({IS_STILL_FULL}) LIMIT budget
         ) due
         UNION ALL SELECT *, row_number() OVER () FROM (
-            SELECT w.key, w.lane, w.kept_for FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version
-            ORDER BY w.rules, w.check_ms LIMIT budget
+            SELECT w.key, w.lane, w.kept_for FROM meshwork.unchecked_wakes(l.lane, me.limits_version) w LIMIT budget
         ) unchecked
     ) w;
 END $$;
@@ -449,14 +450,15 @@ BEGIN
                     OR w.saved_until_ms BETWEEN now_ms + {WAKE_FALLBACK_MS} + 1 AND b.saved_until_ms
                 ) IS TRUE
                 AND (w.wake_ms IS NOT DISTINCT FROM b.wake_ms OR w.wake_ms BETWEEN now_ms + 1 AND b.wake_ms) IS TRUE
-            ) FROM (SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane LIMIT 2) w
+            ) FROM (SELECT * FROM meshwork.wakes_of(b.key) w WHERE w.lane + 0 = b.lane LIMIT 2) w
         ) IS NOT TRUE
     ),
     old AS (
         DELETE FROM meshwork.limit_wakes WHERE ctid = ANY (ARRAY(
             SELECT w.ctid FROM changed b CROSS JOIN LATERAL (
-                SELECT w.ctid FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane
-                LIMIT 4096 FOR UPDATE SKIP LOCKED
+                SELECT l.ctid FROM meshwork.wakes_of(b.key) w
+                CROSS JOIN LATERAL (SELECT l.ctid FROM meshwork.limit_wakes l WHERE l.seq = w.seq FOR UPDATE SKIP LOCKED) l
+                WHERE w.lane + 0 = b.lane LIMIT 4096
             ) w
         ))
     )
@@ -478,11 +480,9 @@ BEGIN
             SELECT w.wake_ms FROM meshwork.limit_wakes w WHERE w.lane::bigint = l.lane AND w.wake_ms IS NOT NULL
             ORDER BY w.wake_ms LIMIT 1
         ), (
-            SELECT 0 FROM meshwork.limit_wakes w WHERE w.lane = l.lane AND w.rules < me.limits_version LIMIT 1
+            SELECT 0 FROM meshwork.unchecked_wakes(l.lane, me.limits_version) LIMIT 1
         ), (
-            SELECT 0 FROM meshwork.limit_wakes w
-            WHERE w.lane = l.lane AND w.rules = me.limits_version AND w.check_ms = 0 AND w.full_at IS NOT NULL AND NOT ({IS_STILL_FULL})
-            LIMIT 1
+            SELECT 0 FROM meshwork.open_wakes(l.lane, me.limits_version) w WHERE w.full_at IS NOT NULL AND NOT ({IS_STILL_FULL}) LIMIT 1
         ))) FROM unnest(lanes) l(lane)
     )) - me.steady_ms;
 END $$;

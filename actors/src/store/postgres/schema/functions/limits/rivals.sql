@@ -51,7 +51,7 @@ BEGIN
         FROM generate_subscripts(gates, 1) n(gate)
         CROSS JOIN LATERAL (
             SELECT h.* FROM (
-                SELECT w.lane FROM meshwork.limit_wakes w WHERE (gates[n.gate]).scope = 0 AND w.key = (gates[n.gate]).name
+                SELECT w.lane FROM meshwork.wakes_of((gates[n.gate]).name) w WHERE (gates[n.gate]).scope = 0
                 UNION SELECT q.lane FROM meshwork.queued_lanes() q WHERE (gates[n.gate]).scope > 0
             ) l JOIN meshwork.handlers h ON h.seq = ANY (ARRAY[l.lane])
             WHERE rooms[n.gate] BETWEEN 1 AND {RIVALS_MAX} AND h.queue NOT IN ('', ' ')

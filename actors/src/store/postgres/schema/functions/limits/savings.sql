@@ -4,7 +4,7 @@
 CREATE OR REPLACE FUNCTION meshwork.has_other_tenants(of_key text, of_tenant text) RETURNS boolean LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN EXISTS (
-        SELECT FROM (SELECT DISTINCT ROW(w.key, w.lane)::meshwork.backlog AS b FROM meshwork.limit_wakes w WHERE w.key = of_key COLLATE "C") l
+        SELECT FROM (SELECT DISTINCT ROW(w.key, w.lane)::meshwork.backlog AS b FROM meshwork.wakes_of(of_key COLLATE "C") w) l
         CROSS JOIN LATERAL (SELECT s.priority, s.tenant FROM meshwork.parked_jobs(l.b) s ORDER BY s.priority DESC, s.tenant LIMIT 1) f
         WHERE f.tenant <> of_tenant COLLATE "C"
             OR EXISTS (SELECT FROM meshwork.parked_jobs(l.b) s WHERE s.priority = f.priority AND s.tenant > f.tenant OFFSET 0)
@@ -49,7 +49,7 @@ BEGIN
     RETURN ARRAY(
         SELECT ROW(b.key, b.lane, w.saved_tokens, me.steady_ms + 2 * {WAKE_FALLBACK_MS}, w.saved_for, w.kept_for)::meshwork.saving
         FROM unnest(backlogs) b CROSS JOIN LATERAL (
-            SELECT * FROM meshwork.limit_wakes w WHERE w.key = b.key AND w.lane + 0 = b.lane AND w.kept_for IS NOT NULL ORDER BY w.seq + 0 DESC LIMIT 1
+            SELECT * FROM meshwork.wakes_of(b.key) w WHERE w.lane + 0 = b.lane AND w.kept_for IS NOT NULL ORDER BY w.seq + 0 DESC LIMIT 1
         ) w CROSS JOIN LATERAL (
             SELECT s.limit_key, s.tenant FROM ONLY meshwork.job_states s
             WHERE s.id = w.kept_for AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0
