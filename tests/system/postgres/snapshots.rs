@@ -78,22 +78,17 @@ async fn limits_skip_dead_index_entries_kept_by_an_old_snapshot() {
             done += 1;
         }
         drop(report);
-        let read = |indexes| {
-            format!(
-                "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ({indexes})"
-            )
-        };
-        let held = read_statistic(&t, &read("'held', 'held_by_key'")).await / HISTORY;
-        assert!(held < 12, "{target:?}: the entries of claimed jobs were read {held} times");
-        let wakes = read("'wakes_of_keys', 'wakes_to_check', 'wakes_by_span', 'limit_wakes_pkey'");
-        let wakes = SERVER.ask(&t.database(), &wakes).parse::<i64>().unwrap() / HISTORY;
-        assert!(wakes < 20, "{target:?}: the entries of wakes were read {wakes} times");
-        // The floors of parked jobs end with their period, so this number depends on the machine.
-        let parked = SERVER.ask(&t.database(), &read("'parked'")).parse::<i64>().unwrap() / HISTORY;
-        assert!(
-            parked < JOBS as i64 / 2,
-            "{target:?}: the entries of parked jobs were read {parked} times"
-        );
+        read_statistic(&t, "SELECT 0::bigint").await;
+        // The first claim reads the history once for each of its probes, and so does the first of
+        // each period of floors. If one probe of every claim did, that would add `JOBS / 2` or more.
+        for (indexes, most) in [("held%", 12), ("%wakes%", JOBS / 3), ("parked", JOBS / 2)] {
+            let read = format!(
+                "SELECT sum(idx_tup_read)::bigint / {HISTORY} FROM pg_stat_user_indexes WHERE indexrelname LIKE '{indexes}'"
+            );
+            let times: u64 = SERVER.ask(&t.database(), &read).parse().unwrap();
+            eprintln!("{target:?}: {indexes} was read {times} times");
+            assert!(times < most, "{target:?}: {indexes} was read {times} times");
+        }
     }
 }
 
