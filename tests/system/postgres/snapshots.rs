@@ -22,15 +22,17 @@ async fn old_snapshot(t: &Subject) -> tokio_postgres::Client {
     let report = client(t).await;
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()";
     report.batch_execute(begin).await.unwrap();
+    // The open transactions of other tests compete for the spans, so the history gets a wide gap.
     let history = format!(
-        "INSERT INTO meshwork.job_states (id, due_ms, token, affinity, handler, priority, state, due_by, tenant, limit_key)
+        "DO $$ BEGIN FOR skipped IN 1..20000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP;
+        INSERT INTO meshwork.job_states (id, due_ms, token, affinity, handler, priority, state, due_by, tenant, limit_key)
         SELECT md5(n::text)::uuid, 10, 0, 1, h.seq, n % 2, 0, 9, 't' || n % 3, 'hot'
         FROM generate_series(1, {HISTORY}) n, meshwork.handlers h WHERE h.name = 'digest';
         UPDATE meshwork.job_states SET state = 2, due_by = 1, owner = (SELECT seq FROM meshwork.nodes WHERE id = 'a') WHERE due_ms = 10;
         DELETE FROM meshwork.job_states WHERE due_ms = 10;
         INSERT INTO meshwork.limit_wakes (key, lane, rules)
         SELECT 'hot', h.seq, n % 2 FROM generate_series(1, {HISTORY}) n, meshwork.handlers h WHERE h.name = 'digest';
-        DELETE FROM meshwork.limit_wakes"
+        DELETE FROM meshwork.limit_wakes; END $$"
     );
     SERVER.ask(&t.database(), &history);
     skip_transactions(t);
@@ -86,7 +88,6 @@ async fn limits_skip_dead_index_entries_kept_by_an_old_snapshot() {
                 "SELECT sum(idx_tup_read)::bigint / {HISTORY} FROM pg_stat_user_indexes WHERE indexrelname LIKE '{indexes}'"
             );
             let times: u64 = SERVER.ask(&t.database(), &read).parse().unwrap();
-            eprintln!("{target:?}: {indexes} was read {times} times");
             assert!(times < most, "{target:?}: {indexes} was read {times} times");
         }
     }
