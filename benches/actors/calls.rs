@@ -100,8 +100,9 @@ pub(crate) async fn on_postgres(db: &str, it: &mut Figures) {
     it.add("unloaded_call_over_row", calls(&cluster, 1, usize::MAX, add).await.median_ms / row);
     let client =
         Client::connect(Store::postgres(db).expect("a URL")).await.expect("the server runs");
-    let of_client = run(1, 100, async |_, key| assert!(client.call(add(key)).await.is_ok())).await;
-    it.add("client_call_over_row", of_client.median_ms / row);
+    let of_client = async |_, key| assert!(client.call(add(key)).await.is_ok());
+    it.add("client_call_over_row", run(1, 100, of_client).await.median_ms / row);
+    it.add("client_calls_of_16_per_s", run(16, 1_000, of_client).await.per_s);
     client.close().await;
 
     let few = calls(&cluster, 8, 1_000, add).await.per_s;

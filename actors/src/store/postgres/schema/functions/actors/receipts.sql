@@ -19,7 +19,7 @@ DO $$ BEGIN
             ('queue', 'j.queue'), ('has_key', 'true'), ('is_message', 'true'), ('serial_key', 'j.key'), ('affinity', 'j.answered_by'),
             ('due_ms', 'j.answered_ms'), ('due_by', '{WALL_CLOCK}'), ('owner', 'j.answered_by'), ('token', '1'), ('stamp', '0'),
             ('attempts', '1'), ('started_ms', 'j.answered_ms - j.answered_in_ms'), ('ran_ms', 'j.answered_in_ms'),
-            ('finished_ms', 'j.answered_ms'), ('result', 'j.answer')
+            ('finished_ms', 'j.answered_ms'), ('result', 'j.answer'), ('claimed_in', 'NULL')
         ) c(name, value) ON c.name = a.attname
         WHERE a.attrelid = 'meshwork.job_states'::regclass AND a.attnum > 0 AND NOT a.attisdropped
     );
