@@ -486,8 +486,13 @@ impl Executor {
                 let followers = self.chunks.followers(serial);
                 let is_last = is_last_attempt(job)
                     || followers.iter().any(|it| is_last_attempt(&self.jobs[it].job));
-                let lacks_slot = || !is_urgent && !self.has_unbatched_room();
-                if is_last && (self.lacks_permit(serial) || lacks_slot()) {
+                if is_last && self.lacks_permit(serial) {
+                    // Deferring the job would hold up the jobs of other handlers behind it.
+                    self.waiting.pop_front();
+                    self.release_waiting([serial]);
+                    continue;
+                }
+                if is_last && !is_urgent && !self.has_unbatched_room() {
                     self.deferred_until = Some(*since + self.credits.ahead_wait());
                     return;
                 }
@@ -532,7 +537,9 @@ impl Executor {
     /// backlog.
     fn has_unbatched_room(&self) -> bool {
         let started = self.in_hand - self.waiting.len();
-        started < self.credits.unbatched() || started < self.credits.unbatched() + self.held_up()
+        let unstarted_at_caps = || self.waiting.iter().filter(|it| self.lacks_permit(**it)).count();
+        started < self.credits.unbatched()
+            || started + unstarted_at_caps() < self.credits.unbatched() + self.held_up()
     }
 
     /// Releases the first waiting job if the running jobs have kept it waiting for too long.

@@ -297,6 +297,13 @@ impl NodeGates {
         self.sharing.handlers.get(handler)?.concurrency
     }
 
+    /// Whether the job is under any limit but its handler's concurrency. A job that is admitted ahead
+    /// would use up that limit while it waits.
+    pub fn has_other_limits(&self, job: &JobSpec) -> bool {
+        let mut all = self.of_tenant(&job.tenant).into_iter().chain(self.shared(job));
+        all.any(|gate| !matches!(gate, NodeGate::Handler(_)) || self.limits(&gate).rate.is_some())
+    }
+
     /// Returns the tenant's concurrency limit if the tenant has reached it.
     pub fn reached_concurrency(&self, tenant: &Tenant) -> Option<u32> {
         let gate = self.of_tenant(tenant)?;

@@ -281,6 +281,17 @@ fn started_jobs_get_the_permits_of_their_handler_in_order() {
 }
 
 #[test]
+fn last_attempt_without_a_permit_is_released_and_holds_up_no_other_handler() {
+    let mut executor = capped();
+    let last = ClaimedJob { attempt: job(3).spec.max_attempts, ..job(3) };
+    executor.handle(at_ms(2), Input::Run(Assignment { cap: Some(1), ..assignment(last) }));
+    executor.handle(at_ms(2), Input::Run(assignment(job(4))));
+    let effects = effects(&mut executor);
+    assert!(effects.contains(&Effect::Release { claim: claim(3), generation: NOW }), "{effects:?}");
+    assert!(effects.contains(&starts(4..5)), "{effects:?}");
+}
+
+#[test]
 fn job_that_waits_for_a_permit_does_not_run_after_a_drain_an_abort_or_its_cancellation() {
     for input in [Input::AwaitIdle, Input::CancelAll, Input::Cancelled(vec![claim(1), claim(2)])] {
         let mut executor = capped();

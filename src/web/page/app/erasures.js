@@ -17,8 +17,11 @@ const EVERY_MS = 5000;
 /** @param {FormData} form */
 async function run(form) {
   const tenant = String(form.get("tenant"));
-  const { finished } = /** @type {{ finished: boolean }} */ (await call("POST", `tenants/${encodeURIComponent(tenant)}/erase`));
-  return finished ? `Nothing is left of the tenant ${tenant}` : `A node continues to erase the tenant ${tenant}`;
+  const reply = await call("POST", `tenants/${encodeURIComponent(tenant)}/erase`);
+  const { finished, erased } = /** @type {{ finished: boolean, erased: { jobs: number, actors: number, schedules: number } }} */ (reply);
+  if (!finished) return `A node continues to erase the tenant ${tenant}`;
+  // The counts reveal a misspelled name.
+  return `Erased the tenant ${tenant} (jobs: ${erased.jobs}, actors: ${erased.actors}, schedules: ${erased.schedules})`;
 }
 
 function openForm() {

@@ -287,7 +287,9 @@ impl Dispatcher {
         self.budget.leave(left);
         if self.cap(&left.job.spec).is_some() {
             // A last attempt is not started without a permit, so admitting it early gains nothing.
-            let ran = left.ran.filter(|_| !executor::is_last_attempt(&left.job));
+            let gains = !executor::is_last_attempt(&left.job)
+                && !self.deque.gates().has_other_limits(&left.job.spec);
+            let ran = left.ran.filter(|_| gains);
             self.deque.observe_capped(&left.job.spec.handler, ran);
         }
         match &left.charged_to {
