@@ -366,6 +366,10 @@ impl PgSession {
         conn.has_sent_commit.set(false);
         if access != AccessMode::Read && !conn.is_resumed {
             conn.resume().boxed_local().await?;
+            if self.role == ConnectionRole::Jobs {
+                // The memory names transaction ids, which a server that has crashed may use again.
+                self.database.state().claim_memo = None;
+            }
         }
         Ok(())
     }

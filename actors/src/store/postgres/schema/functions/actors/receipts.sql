@@ -23,6 +23,10 @@ DO $$ BEGIN
         ) c(name, value) ON c.name = a.attname
         WHERE a.attrelid = 'meshwork.job_states'::regclass AND a.attnum > 0 AND NOT a.attisdropped
     );
+    -- Otherwise the view's readers would bypass row-level security on `jobs`.
+    IF current_setting('server_version_num')::integer >= 150000 THEN
+        ALTER VIEW meshwork.receipts SET (security_invoker = true);
+    END IF;
 END $$;
 
 -- Returns the state of any job. The planner inlines this function.
