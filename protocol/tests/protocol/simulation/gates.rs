@@ -264,7 +264,6 @@ fn short_jobs_at_the_limit_of_a_handler_share_their_store_requests() {
             count(|it| matches!(it, SimStoreCall::Claim(_))),
             count(|it| matches!(it, SimStoreCall::Release(_) | SimStoreCall::Unstart(..))),
         ];
-        println!("limit {cap}: {counts:?}");
         assert!(counts.iter().all(|requests| *requests <= 250), "limit {cap}: {counts:?}");
     }
 }
