@@ -1,15 +1,13 @@
 //! Adds signals to [mailboxes](meshwork_protocol::store::flows::mailbox).
 
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::signals::{
     CHECKED_SIGNALS_MAX, EarlierSignal, PeekSignals, PostSignal, Posted, Receiver, ReceiverRow,
     SignalRows, UNREAD_SIGNALS_MAX, post,
 };
-use meshwork_protocol::store::flows::wake::{SignalAndClaim, Signalled};
-use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::insert::insert_units;
-use meshwork_protocol::store::{Lookup, NewJob};
 use rusqlite::OptionalExtension;
 
 use super::mailbox::{arrived, encode_job, find, insert, remove_entry};
@@ -52,31 +50,6 @@ impl Operation for PostSignal {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         post_signal(tx, self, UNREAD_SIGNALS_MAX).map(Ok)
-    }
-}
-
-impl Operation for SignalAndClaim {
-    const PRECEDENCE: Precedence = Precedence::Write;
-
-    fn units(&self) -> usize {
-        self.signal.units() + self.claim.units()
-    }
-
-    fn follows_inbox(&self) -> bool {
-        true
-    }
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let jobs = find(tx, &self.signal.to)?.map(|(_, job, _)| job).into_iter().collect();
-        let receiver = Lookup { jobs }.execute(tx)?.unwrap_or_default();
-        let posted = self.signal.execute(tx)?;
-        let claimed = match Self::claims(receiver.first(), &posted) {
-            true => self.claim.execute(tx)?,
-            false => Ok(Claimed::default()),
-        };
-        let answer = Signalled { posted, claimed, steps: None };
-        let steps = self.read(&answer).map(|read| read.execute(tx)).transpose()?;
-        Ok(Ok(Signalled { steps: steps.and_then(Result::ok), ..answer }))
     }
 }
 

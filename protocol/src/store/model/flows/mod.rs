@@ -8,3 +8,4 @@ pub(super) mod runs;
 pub(super) mod signals;
 pub(super) mod steps;
 pub(super) mod successors;
+pub(super) mod wake;
