@@ -233,10 +233,10 @@ impl ExchangeReply {
                     asked.answer(Ok(inserted));
                 }
                 ExchangeRequest::Signal(asked) => {
-                    asked.answer(Ok(std::mem::take(&mut self.signal)))
+                    asked.answer(Ok(std::mem::take(&mut self.signal)));
                 }
                 ExchangeRequest::ClaimDue(asked) if self.skips_claim => {
-                    asked.answer(Ok(Claimed::default()))
+                    asked.answer(Ok(Claimed::default()));
                 }
                 claim @ ExchangeRequest::ClaimDue(_) if self.is_untidy => again = Some(claim),
                 ExchangeRequest::ClaimDue(asked) => {
