@@ -325,5 +325,5 @@ fn failed_claim_of_a_signal_is_followed_by_an_ordinary_one() {
     assert!(it.claim_with_signal(at_ms(5)).is_some());
     input(&mut it, 6, Input::Claimed(None));
     assert_eq!(next_ms(&it), 256);
-    assert_eq!(wait(&mut it, 256), ["claim 16"]);
+    assert_eq!(wait(&mut it, 256), ["claim 32 start 32"]);
 }
