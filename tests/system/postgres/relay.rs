@@ -230,6 +230,7 @@ async fn client_is_notified_of_each_call_without_watching_it() {
     let store = Store::postgres(&url).unwrap();
     let worker = node("worker", &store).job(work).actor::<Text, Append>();
     let (_worker, client) = (worker.start().await.unwrap(), Client::connect(store).await.unwrap());
+    let began = std::time::Instant::now();
     client.call(Work(false)).await.unwrap();
     let log = Log::open(&url).await;
     let origin = log.sql.query_one("SELECT origin FROM meshwork.jobs", &[]).await.unwrap();
@@ -247,9 +248,9 @@ async fn client_is_notified_of_each_call_without_watching_it() {
         let names_it = |line: &String| line.contains(" hint worker finished ") && line.contains(id);
         eventually(id, async || log.lines.borrow().iter().any(names_it)).await;
     }
-    // The first call's watch may have been sent late.
+    // The first call's watch may have been sent late, and slow calls cause one more each second.
     let watches = log.lines.borrow().iter().filter(|line| line.contains(" watch ")).count();
-    assert!(watches <= 1, "{:?}", log.lines);
+    assert!(watches as u64 <= 1 + began.elapsed().as_secs(), "{:?}", log.lines);
 }
 
 #[test_macros::actix]

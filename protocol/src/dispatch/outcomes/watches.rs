@@ -16,6 +16,10 @@ use crate::time::Instant;
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
 const WATCH_AGAIN: Duration = Duration::from_secs(20);
 
+/// How long a watch proves that a client listens, once a call has had to be polled for. The call may
+/// only be slow, and every watch wakes all nodes.
+const LISTEN_AGAIN: Duration = Duration::from_secs(1);
+
 /// The number of watched jobs at which the current `WATCH_TERM` ends early, which drops the watches
 /// of the previous term. This bounds the watches' memory to a few megabytes.
 const WATCHES_MAX: usize = 1 << 14;
@@ -34,7 +38,8 @@ pub(super) struct OwnWatches {
     jobs: Vec<JobId>,
     due_at: Option<Instant>,
     repeat_at: Instant,
-    listens_until: Instant,
+    sent_at: Instant,
+    listens_for: Duration,
 }
 
 impl OwnWatches {
@@ -57,7 +62,7 @@ impl OwnWatches {
         jobs.retain(|job| awaited.contains_key(job));
         jobs.order_by(Ord::cmp);
         if !jobs.is_empty() {
-            self.listens_until = now + WATCH_AGAIN;
+            (self.sent_at, self.listens_for) = (now, WATCH_AGAIN);
         }
         jobs.split_off(jobs.len().saturating_sub(LOOKUP_ROTATION_MAX))
     }
@@ -65,11 +70,11 @@ impl OwnWatches {
     /// Returns `true` if a watch was sent recently. A client listens for hints only for a
     /// [`WATCH_TERM`] after its last watch.
     pub(super) fn is_listening(&self, now: Instant) -> bool {
-        now < self.listens_until
+        now < self.sent_at + self.listens_for
     }
 
     pub(super) fn listen_again(&mut self) {
-        self.listens_until = Instant::ZERO;
+        self.listens_for = self.listens_for.min(LISTEN_AGAIN);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -184,15 +189,17 @@ mod tests {
     }
 
     #[test]
-    fn client_listens_again_after_it_had_to_poll_for_a_call() {
+    fn client_that_has_to_poll_for_its_calls_listens_again_once_a_second() {
         let mut it = Outcomes::without_hints(client_name(7), at_ms(0));
         it.set_watching(true);
-        for ms in [0, 50] {
-            let (now, job) = (at_ms(ms), spec(ms).id);
+        let is_watched = |ms: &u64| {
+            let (now, job) = (at_ms(*ms), spec(*ms).id);
             it.handle_timeout(now);
-            it.handle(now, Input::AwaitCall { waiter: WaiterId(ms), job });
-            assert_eq!(hints(&mut it), [Effect::Relay(None, Hint::Watch(vec![job]))]);
-        }
+            it.handle(now, Input::AwaitCall { waiter: WaiterId(*ms), job });
+            hints(&mut it).contains(&Effect::Relay(None, Hint::Watch(vec![job])))
+        };
+        let times = [0, 50, 900, 1_100, 1_200];
+        assert_eq!(times.into_iter().filter(is_watched).collect::<Vec<_>>(), [0, 1_100]);
     }
 
     #[test]
