@@ -204,9 +204,11 @@ async fn upgrade_keeps_the_options_that_were_set_on_views() {
         DO $$ BEGIN IF current_setting('server_version_num')::integer >= 150000 THEN
             ALTER VIEW meshwork.job SET (security_invoker);
         END IF; END $$";
+    // The upgrade creates `receipts`, with an option of its own.
     let list = "
         SELECT relname, reloptions FROM pg_class
-        WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'v' AND reloptions IS NOT NULL";
+        WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'v' AND reloptions IS NOT NULL
+            AND relname <> 'receipts'";
     for version in 1..MIGRATIONS.len() {
         let name = released_database(&SERVER, version);
         SERVER.ask(&name, set);
