@@ -15,7 +15,7 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget, Se
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
-use meshwork_test_support::wait::eventually;
+use meshwork_test_support::wait::{LIMIT, eventually};
 
 use super::costs::read_statistic;
 use super::fixtures::*;
@@ -247,11 +247,9 @@ async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
     set_limit(&t.store, "k", Limit::new().concurrency(8)).await;
     insert_all(&t.store, &a, [limited(1, "k")]).await;
     let other = client(&t).await;
+    let take_id = format!("SELECT meshwork.enqueue('digest', '1', id => '{}')", id(3));
     for (job, lock) in [
-        (
-            NewJob { claim: true, ..unclaimed(limited(1, "k"), "a") },
-            "UPDATE meshwork.job_states SET token = token",
-        ),
+        (NewJob { claim: true, ..unclaimed(limited(3, "k"), "a") }, &*take_id),
         (serial_and_limited(2), "SELECT meshwork.lock_slots('{default s}', true)"),
     ] {
         let patient = "SET LOCAL idle_in_transaction_session_timeout = 0";
@@ -260,7 +258,9 @@ async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
             let waiters = "
                 SELECT bool_or(classid = meshwork.lock_class('meshwork.limits')::oid) IS TRUE FROM pg_locks
                 WHERE pg_backend_pid() = ANY (pg_blocking_pids(pid)) GROUP BY pid HAVING bool_or(NOT granted)";
+            let began = std::time::Instant::now();
             let holds_gate = loop {
+                assert!(began.elapsed() < LIMIT, "the insert does not wait for {lock}");
                 if let Some(row) = other.query(waiters, &[]).await.unwrap().pop() {
                     break row.get::<_, bool>(0);
                 }
