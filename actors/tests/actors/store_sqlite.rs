@@ -374,6 +374,18 @@ async fn full_request_queue_rejects_inserts_but_accepts_lease_operations() {
 }
 
 #[test_macros::actix]
+async fn job_view_finds_a_job_by_id_without_a_scan() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=9).map(|n| claimed(n, &a)).collect()).await;
+    let connection = Connection::open(t.path()).unwrap();
+    let mut find = connection.prepare("SELECT id FROM job WHERE id_bytes = unhex(?, '-')").unwrap();
+    let wanted = id(5).to_string();
+    assert_eq!(find.query_one([&wanted], |row| row.get(0)), Ok(wanted));
+    assert_eq!(find.get_status(rusqlite::StatementStatus::FullscanStep), 0);
+}
+
+#[test_macros::actix]
 async fn job_view_is_readable_with_plain_sql() {
     let t = Subject::sqlite();
     let [a, b] = register(&t.store, ["a", "b"]).await;

@@ -96,7 +96,7 @@ impl Interface for Sql {
 
     async fn result_in_details(&self, job: JobId) -> Option<String> {
         let sql = match self.connection {
-            Connection::Sqlite(_) => "SELECT result, * FROM job WHERE id = ?1",
+            Connection::Sqlite(_) => "SELECT result, * FROM job WHERE id_bytes = unhex(?1, '-')",
             Connection::Postgres(_) => "SELECT result, * FROM meshwork.job WHERE id = $1::uuid",
         };
         Some(self.run(sql, &job.to_string()).await.expect("the job"))

@@ -719,7 +719,9 @@ SELECT
     j.handler, j.arguments, s.result, s.error, j.key, j.tenant, j.priority,
     s.attempts, j.max_attempts, s.crashes,
     j.origin, a.id AS affinity, o.id AS owner, s.token, j.pinned,
-    j.enqueued_ms, s.due_ms, s.finished_ms
+    j.enqueued_ms, s.due_ms, s.finished_ms,
+    -- Unlike `id`, this has an index.
+    j.id AS id_bytes
 FROM jobs j
 JOIN job_states s USING (seq)
 JOIN nodes a ON a.seq = s.affinity

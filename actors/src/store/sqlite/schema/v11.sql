@@ -75,3 +75,24 @@ ALTER TABLE limit_wakes ADD COLUMN saved_priority INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN saved_since_ms INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN saved_seq INTEGER;
 ALTER TABLE limit_wakes ADD COLUMN is_kept INTEGER;
+DROP VIEW job;
+CREATE VIEW job AS
+SELECT
+    lower(
+        substr(hex(j.id), 1, 8) || '-' || substr(hex(j.id), 9, 4) || '-' ||
+        substr(hex(j.id), 13, 4) || '-' || substr(hex(j.id), 17, 4) || '-' ||
+        substr(hex(j.id), 21, 12)
+    ) AS id,
+    CASE s.state
+        WHEN 0 THEN 'scheduled' WHEN 1 THEN 'queued' WHEN 2 THEN 'claimed' WHEN 3 THEN 'running'
+        WHEN 4 THEN 'succeeded' WHEN 5 THEN 'failed' WHEN 6 THEN 'dead' WHEN 7 THEN 'cancelled'
+    END AS state,
+    j.handler, j.arguments, s.result, s.error, j.key, j.tenant, j.priority,
+    s.attempts, j.max_attempts, s.crashes,
+    j.origin, a.id AS affinity, o.id AS owner, s.token, j.pinned,
+    j.enqueued_ms, s.due_ms, s.finished_ms,
+    j.id AS id_bytes
+FROM jobs j
+JOIN job_states s USING (seq)
+JOIN nodes a ON a.seq = s.affinity
+LEFT JOIN nodes o ON o.seq = s.owner;
