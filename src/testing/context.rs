@@ -24,7 +24,7 @@ use crate::handlers::store::{StepStore, UnderTest};
 
 /// Returns a builder for a [`JobContext`] with which to unit-test a handler.
 ///
-/// By default, the context describes attempt 1 of 5 of a job with a new id. The context has no
+/// By default, the context describes the first attempt of a job with a new id. The context has no
 /// node, so a handler cannot enqueue jobs through it. For a handler that enqueues jobs, use
 /// [`TestMesh::context`](super::TestMesh::context).
 ///
