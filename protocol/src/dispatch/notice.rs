@@ -3,6 +3,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::id::{HandlerName, JobId, NodeId};
+use crate::store::actors::state::StateKey;
 use crate::wire::hint::Hint;
 use crate::wire::nudge::Nudge;
 
@@ -35,6 +36,8 @@ pub enum Notice {
     Message {
         /// The message's handler.
         handler: HandlerName,
+        /// The message's receiver.
+        actor: StateKey,
     },
     /// A source in the mailbox of a running job has become ready. This is only a hint, and may be lost.
     Mail {

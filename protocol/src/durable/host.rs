@@ -361,9 +361,11 @@ impl Host {
                 self.resume(&waiting);
             }
             HostEvent::Nudge(nudge) => self.intake.nudged(self.now, nudge, &self.mesh),
-            HostEvent::Notice(Notice::Message { handler }) => {
-                // An ordinary job can have keys that look like an actor's address.
-                if self.intake.others.contains(&handler) {
+            HostEvent::Notice(Notice::Message { handler, actor }) => {
+                if self.config.types.get(&handler).is_some_and(|it| **it == *type_of(&actor.key)) {
+                    self.wake(&actor);
+                } else if self.intake.others.contains(&handler) {
+                    // An ordinary job can have keys that look like an actor's address.
                     self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::now(0)));
                 } else {
                     self.intake.expect(self.now, Duration::ZERO);

@@ -9,11 +9,13 @@
 
 mod frames;
 mod keys;
+mod notices;
 mod requests;
 mod round_trip;
 mod tenants;
 
 pub use self::keys::{PayloadKeys, Salt};
+pub use self::notices::MessageNotices;
 pub use self::requests::Payloads;
 pub use self::round_trip::RoundTrip;
 pub use self::tenants::JobTenants;

@@ -254,6 +254,31 @@ async fn client_is_notified_of_each_call_without_watching_it() {
 }
 
 #[test_macros::actix]
+async fn host_opens_the_actor_of_a_clients_call_without_searching_for_messages() {
+    const CALLS: u32 = 60;
+    let database = database(&SERVER);
+    SERVER.ask(&database, &format!("ALTER DATABASE \"{database}\" SET track_functions = pl"));
+    let store = Store::postgres(&SERVER.url(&database)).unwrap();
+    let worker = node("worker", &store).actor::<Text, Append>().start().await.unwrap();
+    let client = Client::connect(store).await.unwrap();
+    for n in 0..CALLS {
+        let reply = client.call(Text::message(n.to_string(), &Append("a".into()))).await;
+        assert_eq!(reply.unwrap(), "a");
+    }
+    client.close().await;
+    worker.shutdown(LIMIT).await;
+    // Each connection reports its statistics when it closes.
+    let calls = |function| {
+        let sql = "SELECT coalesce(sum(calls), 0) FROM pg_stat_user_functions WHERE funcname =";
+        SERVER.ask(&database, &format!("{sql} '{function}'")).parse::<u32>().unwrap()
+    };
+    let claims = async || calls("claim_fronts") + calls("claim_locked") >= CALLS;
+    eventually("every claim is counted", claims).await;
+    // A regular poll can find a message first.
+    assert!(calls("claim_fronts") > CALLS / 2);
+}
+
+#[test_macros::actix]
 async fn signal_notifies_a_node_only_if_its_sender_has_not_claimed_the_flow() {
     let url = SERVER.url(&database(&SERVER));
     let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);

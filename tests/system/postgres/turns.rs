@@ -231,23 +231,26 @@ async fn client_notifies_an_actor_host_directly_only_if_it_inserts_few_messages(
         let mut heard = Vec::new();
         loop {
             match notices.next().await.unwrap() {
-                Notice::Message { handler } => {
+                Notice::Message { handler, actor } => {
                     assert_eq!(handler, message(1, "k").handler);
-                    heard.push("message");
+                    heard.push(format!("for {}", actor.key));
                 }
-                Notice::Announced { .. } => heard.push("announced"),
+                Notice::Announced { .. } => heard.push("announced".into()),
                 _ => return heard.join(", "),
             }
         }
     };
-    assert_eq!(heard(&guest, vec![message(1, "k 1"), message(2, "l")], "a").await, "message");
+    assert_eq!(
+        heard(&guest, vec![message(1, "k 1"), message(2, "l")], "a").await,
+        "for k 1, for l"
+    );
     assert_eq!(heard(&guest, vec![message(3, "k")], "b").await, "");
     assert_eq!(heard(&a, vec![message(4, "k")], "a").await, "");
-    assert_eq!(heard(&guest, vec![message(5, "k"), spec(6)], "a").await, "message, announced");
+    assert_eq!(heard(&guest, vec![message(5, "k"), spec(6)], "a").await, "for k, announced");
     assert_eq!(heard(&guest, vec![message(7, "k")], "gone").await, "announced");
     let later = JobSpec { due: Due::After { ms: 9_000 }, ..message(8, "k") };
     assert_eq!(heard(&guest, vec![later], "a").await, "announced");
-    assert_eq!(heard(&guest, (10..30).map(|n| message(n, "k")).collect(), "a").await, "announced");
+    assert_eq!(heard(&guest, (10..200).map(|n| message(n, "k")).collect(), "a").await, "announced");
 }
 
 /// Returns the statement with which a node of schema version 3 sets timer `n`. With `fires`, the

@@ -29,10 +29,10 @@ pub(super) const LOCK_WAIT: Duration = Duration::from_millis(200);
 /// unaffected turns are delayed by only a few such waits.
 pub(super) const TURN_LOCK_WAIT: Duration = Duration::from_millis(10);
 
-/// If an insert has at most this many actor messages, each message gets its own notification. Every
+/// If an insert has at most this many jobs, each message to an actor gets its own notification. Every
 /// node receives every notification, so beyond this number it is cheaper to find the messages with
-/// one claim.
-pub(super) const NOTIFIED_MESSAGES_MAX: usize = 8;
+/// claims.
+pub(super) const NOTIFIED_MESSAGES_MAX: usize = 128;
 
 /// How long an insert waits for a transaction that holds the same unique key. After this time, the
 /// insert yields to other requests.

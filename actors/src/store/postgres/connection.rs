@@ -300,7 +300,8 @@ impl PgConnection {
             AsyncMessage::Notification(notification) => {
                 let state = &mut *self.database.state();
                 if let Some(listener) = state.listener.as_mut().or(state.client.as_mut()) {
-                    listener.forward(notification.payload(), self.database.id());
+                    let (id, messages) = (self.database.id(), self.database.message_notices());
+                    listener.forward(notification.payload(), id, messages);
                 }
                 true
             }

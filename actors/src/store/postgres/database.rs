@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::payload::MessageNotices;
 use meshwork_protocol::store::jobs::claims::ClaimPlanner;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::watch;
@@ -23,6 +24,7 @@ struct Inner {
     options: PostgresOptions,
     /// The id of the store that was opened. A store with another id is never written to.
     id: i64,
+    message_notices: MessageNotices,
     /// `Ok` while the connection that carries job requests is open, or else the connection error.
     jobs_connection: watch::Sender<StoreResult<()>>,
     /// `Ok` while the connection that carries leases is open, or else the connection error.
@@ -93,6 +95,7 @@ impl PgDatabase {
         Self(Arc::new(Inner {
             options,
             id,
+            message_notices: MessageNotices::new(id),
             jobs_connection,
             leases_connection,
             state: Mutex::new(state),
@@ -105,6 +108,10 @@ impl PgDatabase {
 
     pub(super) fn id(&self) -> i64 {
         self.0.id
+    }
+
+    pub(super) fn message_notices(&self) -> &MessageNotices {
+        &self.0.message_notices
     }
 
     pub(super) fn jobs_connection(&self) -> &watch::Sender<StoreResult<()>> {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use actix_rt::time::Instant;
 use meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::dispatch::notice::{Notice, digest_mask};
-use meshwork_protocol::id::{HandlerName, NodeId};
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::payload::MessageNotices;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::wire::hint::Hint;
 use meshwork_protocol::wire::nudge::Nudge;
@@ -35,8 +36,8 @@ impl NoticeListener {
         let _ = self.notices.try_send(notice);
     }
 
-    pub(super) fn forward(&mut self, payload: &str, store_id: i64) {
-        let Some(notice) = notice(payload, &self.node, store_id) else { return };
+    pub(super) fn forward(&mut self, payload: &str, store_id: i64, messages: &MessageNotices) {
+        let Some(notice) = notice(payload, &self.node, store_id, messages) else { return };
         if matches!(notice, Notice::Announced { .. }) {
             self.announced_at = Some(Instant::now());
         }
@@ -65,8 +66,8 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
 ///
 /// - `RECEIVER hint SENDER HINT`
 ///
-/// - `AFFINITY message for handler HANDLER`
-fn notice(payload: &str, me: &NodeId, store_id: i64) -> Option<Notice> {
+/// - `AFFINITY message ENCRYPTED_ADDRESS`
+fn notice(payload: &str, me: &NodeId, store_id: i64, messages: &MessageNotices) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
     if let Some(text) = rest.strip_prefix("ready ") {
         let (job, text) = text.split_once(' ').filter(|_| affinity == me.as_str())?;
@@ -79,9 +80,8 @@ fn notice(payload: &str, me: &NodeId, store_id: i64) -> Option<Notice> {
             text.split_once(' ').filter(|_| [me.as_str(), NOBODY].contains(&affinity))?;
         return Some(Notice::Hint(NodeId::new(from).ok()?, Hint::parse(hint)?));
     }
-    if let Some(handler) = rest.strip_prefix("message for handler ") {
-        let handler = HandlerName::new(handler).ok()?;
-        return (affinity == me.as_str()).then_some(Notice::Message { handler });
+    if let Some(text) = rest.strip_prefix("message ") {
+        return (affinity == me.as_str()).then(|| messages.read(text))?;
     }
     let mut words = rest.split(' ');
     let (priority, due_in_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
@@ -101,20 +101,19 @@ mod tests {
     #[test]
     fn nudge_reaches_its_target_and_announcement_reaches_all_nodes() {
         let [me, other] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
+        let notice = |payload| notice(payload, &me, 0, &MessageNotices::new(0));
         let nudge = Nudge { priority: 7, due_in: Duration::from_millis(250) };
-        assert_eq!(notice("a 7 250", &me, 0), Some(Notice::Nudge(nudge)));
-        assert_eq!(notice("sql -3 0", &me, 0), Some(Notice::Nudge(Nudge::now(-3))));
+        assert_eq!(notice("a 7 250"), Some(Notice::Nudge(nudge)));
+        assert_eq!(notice("sql -3 0"), Some(Notice::Nudge(Nudge::now(-3))));
         for (payload, node, opens_window) in
             [("b 7 250 9", Some(other), false), ("sql 7 250 9 window", None, true)]
         {
             let announced = Notice::Announced { node, nudge, ticket: 9, opens_window };
-            assert_eq!(notice(payload, &me, 0), Some(announced));
+            assert_eq!(notice(payload), Some(announced));
         }
-        let handler = HandlerName::new("add").unwrap();
-        assert_eq!(notice("a message for handler add", &me, 0), Some(Notice::Message { handler }));
-        assert_eq!(notice("b message for handler add", &me, 0), None);
-        for invalid in ["b 7 0", "", "a", "a x 0", "a 1 -1", "a 99999 0", "a 1 0 x"] {
-            assert_eq!(notice(invalid, &me, 0), None, "{invalid}");
+        for invalid in ["b 7 0", "", "a", "a x 0", "a 1 -1", "a 99999 0", "a 1 0 x", "a message x"]
+        {
+            assert_eq!(notice(invalid), None, "{invalid}");
         }
     }
 }

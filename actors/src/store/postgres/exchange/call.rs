@@ -19,6 +19,7 @@ use super::json::{
     relate, to_json,
 };
 use super::signal::SignalPart;
+use crate::store::postgres::bounds::NOTIFIED_MESSAGES_MAX;
 use crate::store::postgres::database::PgDatabase;
 use crate::store::postgres::notices::NoticeListener;
 use crate::store::postgres::query::{Query, query};
@@ -184,6 +185,11 @@ impl<'a> ExchangeCall<'a> {
         rare.demands = demands(&rows);
 
         let owner = changes.iter().find_map(ExchangeRequest::owner);
+        if owner.is_some_and(|it| it.generation.0 == 0) && jobs.len() <= NOTIFIED_MESSAGES_MAX {
+            for (row, job) in rows.iter_mut().zip(&jobs) {
+                row.notice = database.message_notices().write(&job.spec);
+            }
+        }
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);
         let stamps = database.stamps(jobs.len() + rare.taken.len() + starts.ids.len() + claimed);
         let mut state = database.state();

@@ -102,6 +102,9 @@ pub(in super::super) struct JobRow<'a> {
     named_by: Option<Uuid>,
     #[serde(skip_serializing_if = "Option::is_none")]
     named_run: Option<u32>,
+    /// The text that notifies the host of a message from a process without a lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) notice: Option<String>,
 }
 
 impl<'a> JobRow<'a> {
@@ -145,6 +148,7 @@ impl<'a> JobRow<'a> {
             waits_for: None,
             named_by: terms.named_by.as_ref().map(|it| uuid(&it.0)),
             named_run: terms.named_by.as_ref().map(|it| it.1),
+            notice: None,
             inherits: terms.inherits.number(),
             debounce_key: terms.debounce.as_ref().map(|it| &*it.key),
             debounce_max_ms: terms.debounce.as_ref().and_then(|it| it.max_ms).map(saturated),

@@ -27,9 +27,7 @@ use meshwork_protocol::store::{self, actors, limits};
 use meshwork_protocol::{self};
 
 use super::{encodings, transitions};
-use crate::store::postgres::bounds::{
-    LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT,
-};
+use crate::store::postgres::bounds::{LOCK_WAIT, MIGRATION_LOCK_WAIT, TURN_LOCK_WAIT};
 
 fn value(name: &str) -> Option<&'static dyn Display> {
     Some(match name {
@@ -168,7 +166,6 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "TIMER_RECHECK_MS" => &const { actors::bounds::TIMER_RECHECK.as_millis() },
         "LOCK_WAIT_MS" => &const { LOCK_WAIT.as_millis() },
         "TURN_LOCK_WAIT_MS" => &const { TURN_LOCK_WAIT.as_millis() },
-        "NOTIFIED_MESSAGES_MAX" => &NOTIFIED_MESSAGES_MAX,
         "CLAIM_BYTES_MAX" => &store::bounds::CLAIM_BYTES_MAX,
         "LARGEST_JOBS_PER_CLAIM" => {
             &const { store::bounds::CLAIM_BYTES_MAX / meshwork_protocol::bounds::ARGUMENT_BYTES_MAX }

@@ -78,7 +78,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.admit_guest(name text, generation bigint, stamp bigint, new_jobs text) RETURNS integer
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF generation = 0 AND NOT (strpos(new_jobs, '"pinned":') > 0 AND meshwork.notify_hosts(new_jobs::json)) THEN
+    IF generation = 0 AND NOT (strpos(new_jobs, '"notice":') > 0 AND meshwork.notify_hosts(new_jobs::json)) THEN
         PERFORM pg_notify('meshwork', concat_ws(
             -- The notification describes only the first job, so a node polls for any others.
             ' ', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', 0, stamp & 65535, CASE WHEN json_array_length(new_jobs::json) > 1 THEN 'window' END

@@ -224,18 +224,14 @@ BEGIN
     END LOOP;
 END $$;
 
--- Notifies the hosts of a few due messages that a process without a lease inserts. Returns false if the jobs still have
--- to be announced. Every role can listen, so the text does not name the actor.
+-- Sends each new job's `notice` to the host of its actor, if that node is live. Returns false if other jobs still have to be
+-- announced. See `MessageNotices` in `meshwork-protocol`.
 CREATE OR REPLACE FUNCTION meshwork.notify_hosts(new_jobs json) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    jobs integer := json_array_length(new_jobs);
     notified integer;
 BEGIN
-    PERFORM pg_notify('meshwork', concat_ws(' ', u.affinity, 'message for handler', u.handler)) FROM json_to_recordset(new_jobs) u(
-        affinity text, handler text, key text, serial_key text, pinned boolean, run_at_ms bigint, delay_ms bigint, waits_for integer
-    )
-    WHERE jobs <= {NOTIFIED_MESSAGES_MAX} AND u.pinned AND u.key = u.serial_key AND u.waits_for = 0 AND coalesce(u.run_at_ms, u.delay_ms, 0) = 0
-        AND (SELECT NOT n.reaped FROM meshwork.nodes n WHERE n.id = u.affinity);
+    PERFORM pg_notify('meshwork', concat_ws(' ', u.affinity, 'message', u.notice)) FROM json_to_recordset(new_jobs) u(affinity text, notice text)
+    WHERE u.notice IS NOT NULL AND (SELECT NOT n.reaped FROM meshwork.nodes n WHERE n.id = u.affinity);
     GET DIAGNOSTICS notified = ROW_COUNT;
-    RETURN notified = jobs;
+    RETURN notified = json_array_length(new_jobs);
 END $$;
