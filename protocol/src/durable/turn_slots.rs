@@ -111,8 +111,12 @@ impl TurnSlots {
     /// Returns `true` if so few turn slots are in use that an actor can read its stored messages
     /// itself, without waiting for the host's next claim request. Claim requests continue up to a
     /// higher usage, so that busy actors cannot starve the others.
+    ///
+    /// Such a read ignores queues' caps. It is therefore not allowed while a claimed message of the
+    /// same tenant and actor type waits, or the host could claim any number of messages.
     pub(super) fn is_quiet(&self, lane: &TurnLane) -> bool {
-        self.is_below(lane, 4)
+        let alike = self.waiting.iter().filter(|(it, _)| it.kind == lane.kind);
+        self.is_below(lane, 4) && !alike.flat_map(|it| it.1).any(|(_, has_claim)| *has_claim)
     }
 
     fn is_open(&self, lane: &TurnLane) -> bool {
@@ -229,5 +233,30 @@ impl TurnSlots {
         self.gates.handle_timeout(now);
         self.gates.take_toggled();
         self.may_grant = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dispatch::deque::fixtures::{at_ms, spec};
+
+    #[test]
+    fn actors_claim_no_more_messages_while_one_of_their_type_waits_for_a_capped_queue() {
+        let mut slots =
+            TurnSlots::new(Sharing { queues: [(None, 1)].into(), ..Sharing::default() });
+        let (job, [cart, other]) = (spec(1), ["cart", "other"].map(Arc::<str>::from));
+        let capped = slots.lane(&job.tenant, &cart, Some(&job));
+        let is_quiet =
+            |slots: &TurnSlots, kind| slots.is_quiet(&slots.lane(&job.tenant, kind, None));
+        let key = |key: &str| StateKey { tenant: job.tenant.clone(), key: key.into() };
+
+        assert!(slots.request(at_ms(0), &capped, &key("cart/1"), true));
+        assert!(is_quiet(&slots, &cart));
+        assert!(!slots.request(at_ms(0), &capped, &key("cart/2"), true));
+        assert!(!is_quiet(&slots, &cart) && is_quiet(&slots, &other));
+        slots.leave(at_ms(1), &capped);
+        assert_eq!(slots.grant(at_ms(1)), Some((key("cart/2"), capped)));
+        assert!(is_quiet(&slots, &cart));
     }
 }
