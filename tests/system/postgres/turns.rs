@@ -12,10 +12,11 @@ use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{Due, JobSpec, JobState};
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
+use meshwork_protocol::wire::nudge::Nudge;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::turn_requests::*;
 use meshwork_test_support::stores::*;
-use meshwork_test_support::wait::eventually;
+use meshwork_test_support::wait::{LIMIT, eventually};
 use serde_json::json;
 use tokio_postgres::Client;
 
@@ -251,6 +252,19 @@ async fn client_notifies_an_actor_host_directly_only_if_it_inserts_few_messages(
     let later = JobSpec { due: Due::After { ms: 9_000 }, ..message(8, "k") };
     assert_eq!(heard(&guest, vec![later], "a").await, "announced");
     assert_eq!(heard(&guest, (10..200).map(|n| message(n, "k")).collect(), "a").await, "announced");
+}
+
+#[test_macros::actix]
+async fn node_is_woken_if_it_drops_notifications() {
+    let database = database(&SERVER);
+    let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
+    register(&store, ["a"]).await;
+    while notices.next().await != Some(Notice::Listening(true)) {}
+    // This blocks the thread, so the node reads nothing until the flood is complete.
+    let flood = "SELECT count(pg_notify('meshwork', 'b 0 ' || n)) FROM generate_series(1, 5000) n";
+    SERVER.ask(&database, flood);
+    let notice = actix_rt::time::timeout(LIMIT, notices.next()).await;
+    assert_eq!(notice, Ok(Some(Notice::Nudge(Nudge::WAKE))));
 }
 
 /// Returns the statement with which a node of schema version 3 sets timer `n`. With `fires`, the

@@ -6,13 +6,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join};
+use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::StoreError;
+use meshwork_protocol::wire::nudge::Nudge;
 use tokio_postgres::{AsyncMessage, Error, Row, Statement};
 
 use super::connect::{RawConnection, connect};
@@ -302,6 +305,10 @@ impl PgConnection {
                 if let Some(listener) = state.listener.as_mut().or(state.client.as_mut()) {
                     let (id, messages) = (self.database.id(), self.database.message_notices());
                     listener.forward(notification.payload(), id, messages);
+                    // A claim finds the jobs and messages that the dropped notifications were about.
+                    if self.raw.has_dropped.swap(false, Ordering::Relaxed) {
+                        listener.send(Notice::Nudge(Nudge::WAKE));
+                    }
                 }
                 true
             }

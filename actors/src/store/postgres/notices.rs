@@ -30,8 +30,8 @@ impl NoticeListener {
         Self { node, notices, announced_at: None }
     }
 
-    /// Sends a notice. If the channel is full, the notice is dropped, because the unread notices
-    /// already wake the receiver.
+    /// Sends a notice. If the channel is full, the notice is dropped. The receiver is then far
+    /// behind, and finds the work with its next claim or poll.
     pub(super) fn send(&self, notice: Notice) {
         let _ = self.notices.try_send(notice);
     }

@@ -13,6 +13,8 @@ mod tls;
 mod verifier;
 
 use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix_rt::time::timeout;
 use futures_util::future::BoxFuture;
@@ -37,6 +39,8 @@ pub(super) struct RawConnection {
     /// The server's notices and notifications. A notice arrives here before the reply that follows
     /// it, and is dropped if the channel is full. The channel closes when the connection ends.
     pub messages: mpsc::Receiver<AsyncMessage>,
+    /// Set when a notification is dropped.
+    pub has_dropped: Arc<AtomicBool>,
     /// Whether a pooler stands between this connection and the server.
     pub is_pooled: bool,
     pub canceller: Canceller,
@@ -71,13 +75,18 @@ pub(super) fn connect(
         let NewConnection { client, mut driver, tls, is_pooled, .. } =
             search::search(options).await?;
         let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
+        let has_dropped = Arc::<AtomicBool>::default();
+        let drops = has_dropped.clone();
         spawn(async move {
             while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
                 match message {
                     // Keep half of the buffer free of notifications, so that there is room for the
                     // warning that a commit has not reached the standbys.
                     Ok(AsyncMessage::Notification(_))
-                        if sender.capacity() <= SERVER_MESSAGES_MAX / 2 => {}
+                        if sender.capacity() <= SERVER_MESSAGES_MAX / 2 =>
+                    {
+                        drops.store(true, Ordering::Relaxed);
+                    }
                     Ok(message) => drop(sender.try_send(message)),
                     Err(error) => {
                         tracing::debug!(error = explain(&error), "a database connection ended");
@@ -87,6 +96,6 @@ pub(super) fn connect(
             }
         });
         let canceller = Canceller { token: client.cancel_token(), tls };
-        Ok(RawConnection { client, messages, is_pooled, canceller })
+        Ok(RawConnection { client, messages, has_dropped, is_pooled, canceller })
     })
 }
