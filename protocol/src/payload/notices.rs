@@ -1,7 +1,7 @@
 //! Names the actor of a stored message in a PostgreSQL notification.
 //!
 //! Every role can listen, so the name is encrypted. The key is derived from the store's random id,
-//! which only the roles that can read the tables know.
+//! which the database reveals only to the roles that can read the tables.
 
 use sha2::{Digest, Sha256};
 
@@ -12,6 +12,9 @@ use crate::id::{HandlerName, Tenant};
 use crate::job::{Due, JobSpec};
 use crate::store::actors::state::StateKey;
 use crate::transport::keyring::Key;
+
+/// The text is padded to a multiple of this length, so that its length identifies no actor.
+const PADDED_BYTES: usize = 128;
 
 /// Writes and reads the text of a [`Notice::Message`].
 #[derive(Clone, Debug)]
@@ -30,13 +33,14 @@ impl MessageNotices {
             && job.terms.prerequisites().is_empty();
         let StateKey { tenant, key } = StateKey::of(job).filter(|_| is_due && job.is_message())?;
         let text = format!("{} {tenant} {key}", job.handler);
+        let text = " ".repeat(text.len().next_multiple_of(PADDED_BYTES) - text.len()) + &text;
         Some(self.0.encrypt(PayloadKind::Parcel, None, job.id.as_bytes(), text.as_bytes()))
     }
 
     /// Returns the notice in `text`, unless it was forged or is from another store.
     pub fn read(&self, text: &str) -> Option<Notice> {
         let plain = self.0.decrypt(&Envelope::parse(text, PayloadKind::Parcel)?)?;
-        let (handler, rest) = str::from_utf8(&plain).ok()?.split_once(' ')?;
+        let (handler, rest) = str::from_utf8(&plain).ok()?.trim_start().split_once(' ')?;
         let (tenant, key) = rest.split_once(' ')?;
         let actor = StateKey { tenant: Tenant::new(tenant).ok()?, key: key.into() };
         Some(Notice::Message { handler: HandlerName::new(handler).ok()?, actor })
@@ -63,6 +67,7 @@ mod tests {
         assert_eq!(MessageNotices::new(2).read(&text), None);
         assert_eq!(ours.read("digest default cart/Ada"), None);
         // A listener cannot tell that two messages are for the same actor.
+        assert_eq!(ours.write(&message(2, "cart/b")).unwrap().len(), text.len());
         assert_ne!(ours.write(&message(2, "cart/Ada Lovelace")), Some(text));
     }
 
