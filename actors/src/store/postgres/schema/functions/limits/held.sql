@@ -90,7 +90,8 @@ END $$;
 
 -- Returns `memory` with the spans for the next request. `last` is the memory that came with this one.
 --
--- Narrowing the spans reads the rows in them, so it waits for about as many further transactions as have such rows.
+-- Narrowing the spans reads the rows in them, so it waits for about as many further transactions as have such rows. It waits
+-- longer while few jobs are claimed, because each transaction then leaves few dead entries.
 CREATE OR REPLACE FUNCTION meshwork.note_spans(epoch bigint, last jsonb, memory jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     spans jsonb := CASE WHEN (last -> 'spans' -> 'epoch')::bigint = epoch THEN last -> 'spans' END;
@@ -98,12 +99,12 @@ BEGIN
     IF (pg_snapshot_xmax(pg_current_snapshot())::text::bigint < (spans -> 'until')::bigint) IS NOT TRUE THEN
         -- One statement, so that each transaction is either in progress or has its rows listed.
         SELECT jsonb_build_object(
-            'epoch', epoch, 'until', pg_snapshot_xmax(n.seen)::text::bigint + 8 + cardinality(n.claims) + cardinality(n.wakes) / 8,
+            'epoch', epoch, 'until', pg_snapshot_xmax(n.seen)::text::bigint + 8 + cardinality(n.claims) + cardinality(n.wakes) / 8 + 512 / (8 + n.jobs),
             'claims', meshwork.narrow_spans('claims', n.claims, NULL, n.seen), 'wakes', meshwork.narrow_spans('wakes', n.wakes, 1024, n.seen)
         ) INTO spans FROM (
-            SELECT pg_current_snapshot(), ARRAY(SELECT DISTINCT s.claimed_in FROM meshwork.claimed_jobs() s),
-                ARRAY(SELECT * FROM meshwork.wake_positions(meshwork.spans('wakes')) LIMIT 1024) OFFSET 0
-        ) n(seen, claims, wakes);
+            SELECT pg_current_snapshot(), coalesce(array_agg(DISTINCT s.claimed_in), '{}'), count(*),
+                ARRAY(SELECT * FROM meshwork.wake_positions(meshwork.spans('wakes')) LIMIT 1024) FROM meshwork.claimed_jobs() s OFFSET 0
+        ) n(seen, claims, jobs, wakes);
     END IF;
     RETURN memory || jsonb_build_object('spans', spans);
 END $$;
