@@ -150,7 +150,8 @@ impl TenantOptions {
     }
 
     /// Limits how many of the tenant's jobs run concurrently on each node. Must be at least 1. By
-    /// default only the node's slots limit this. One call of a batch handler counts as one job.
+    /// default only the node's slots limit this. Each job in a batch handler's chunk counts, except
+    /// that a chunk of one serial key counts as one job.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.limits.concurrency = Some(jobs);
