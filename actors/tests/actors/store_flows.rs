@@ -2,6 +2,7 @@
 //! store.
 
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use meshwork_actors::runtime::fair::StartFair;
@@ -62,6 +63,26 @@ async fn store_notifies_only_a_running_job_of_signals_and_finished_children() {
     }
 }
 
+#[test_macros::actix]
+async fn sqlite_notifies_a_node_of_signals_that_another_process_sends_to_running_jobs() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let mut sqlite = SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
+    let mut notices = sqlite.notices().unwrap();
+    let (store, other) = (StoreHandle::of(&sqlite.start_fair().into_addr()), open(&path));
+    let [a] = register(&store, ["a"]).await;
+    insert(&store, &a, vec![unclaimed(spec(1), "a")]).await;
+    run(&store, &a).await;
+    insert(&store, &a, vec![unclaimed(spec(2), "a")]).await;
+    for name in ["first", "second"] {
+        ask(&other, signal(2, name, 0)).await.unwrap();
+        ask(&other, signal(1, name, 0)).await.unwrap();
+        let notice = actix_rt::time::timeout(Duration::from_secs(30), notices.next()).await;
+        let source = MailSource(format!("signal {name}")).digest();
+        assert_eq!(notice, Ok(Some(Notice::Mail { job: id(1), source })));
+    }
+}
+
 fn open(path: &Path) -> StoreHandle {
     let store = SqliteStore::open(path, &SqliteOptions::default()).unwrap();
     StoreHandle::of(&store.start_fair().into_addr())
@@ -73,7 +94,8 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
     let revert = "
         ALTER TABLE job_states DROP failing_ms; ALTER TABLE jobs DROP first_arguments;
         ALTER TABLE job_states DROP named_by; ALTER TABLE job_states DROP named_run;
-        DROP INDEX meshwork_tenant_jobs; DROP INDEX meshwork_resuming; ALTER TABLE job_states DROP postponement;
+        DROP INDEX meshwork_tenant_jobs; DROP INDEX meshwork_tenant_set_aside;
+        DROP INDEX meshwork_resuming; ALTER TABLE job_states DROP postponement;
         ALTER TABLE handler_defaults DROP has_failure_handler;
         DROP TABLE meshwork_limit_pauses; DROP TABLE meshwork_tenant_weights; ALTER TABLE store DROP weights_version;
         DROP INDEX meshwork_schedule_names; DROP INDEX meshwork_declared_schedules; DROP INDEX meshwork_due_schedules;

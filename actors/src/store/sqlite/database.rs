@@ -25,7 +25,7 @@ use super::connection::Connection;
 use super::file::identity::DatabaseFiles;
 use super::file::open::{self, OpenError, SqliteOptions};
 use super::file::statistics::remove_statistics;
-use super::jobs::announcements;
+use super::jobs::announcements::{self, Listener};
 use super::layout::Layout;
 use super::write_lock::WriteLock;
 use crate::runtime::clock::Clock;
@@ -88,8 +88,7 @@ pub(super) struct Database {
     failures: Throttle,
     /// Notifies the node of newly due jobs, and of ready entries in the mailboxes of running jobs.
     notices: Option<mpsc::Sender<Notice>>,
-    /// The announcement count at the last poll.
-    announcements: u64,
+    listener: Listener,
 }
 
 /// Caches the seqs (row ids) of nodes and handlers by name. Node entries last for one transaction.
@@ -151,7 +150,7 @@ impl Database {
             has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
             notices: None,
-            announcements: 0,
+            listener: Listener::default(),
         })
     }
 
@@ -160,16 +159,22 @@ impl Database {
     pub(super) fn notices(&mut self) -> Notices {
         let (sender, notices) = Notices::new();
         self.notices = Some(sender);
+        // The first poll records the state of the file, with which later ones compare it.
+        self.forward_announcements();
         notices
     }
 
-    /// Notifies the listener of newly announced jobs. If this fails, the next poll finds the jobs.
+    /// Notifies this node of what other processes have written. If this fails, the node's own polls
+    /// find the jobs.
     pub(super) fn forward_announcements(&mut self) {
-        if let Some(notices) = &self.notices
-            && let Ok(Some(notice)) = announcements::poll(&self.connection, &mut self.announcements)
-        {
-            let _ = notices.try_send(notice);
+        if let Some(notices) = &self.notices {
+            let _ = self.listener.poll(&self.connection, |notice| _ = notices.try_send(notice));
         }
+    }
+
+    /// Returns how long to wait before `forward_announcements` is called again.
+    pub(super) fn poll_interval(&self) -> Duration {
+        self.listener.interval()
     }
 
     pub(super) fn has_simulated_clock(&self) -> bool {

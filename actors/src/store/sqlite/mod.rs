@@ -36,7 +36,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
-use meshwork_protocol::dispatch::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input, Precedence};
 use meshwork_protocol::store::bounds::PRUNE_MAX;
@@ -44,6 +43,7 @@ use meshwork_protocol::store::fair_queue::Account;
 
 use self::database::{Database, PendingRequest};
 pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
+use self::jobs::announcements::SLOW_POLL;
 use self::jobs::inbox_drain::InboxAdmission;
 pub use self::library::wal_reset_bug;
 use self::operation::{Operation, QueuedOperation};
@@ -176,6 +176,15 @@ impl SqliteStore {
         }
     }
 
+    /// Looks for announcements and for rows in the inbox table, and schedules the next poll.
+    fn poll_file(&mut self, ctx: &mut FairContext<Self>) {
+        let Some(database) = &mut self.database else { return };
+        database.forward_announcements();
+        self.admission.check_inbox(database);
+        ctx.run_later(database.poll_interval(), Self::poll_file);
+        self.schedule_admission(ctx);
+    }
+
     fn schedule_admission(&mut self, ctx: &mut FairContext<Self>) {
         if self.admission.is_due() && !std::mem::replace(&mut self.is_admission_scheduled, true) {
             // Sending from a spawned task lets waiting requests run first.
@@ -268,13 +277,7 @@ impl Actor for SqliteStore {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
-        ctx.run_interval(ANNOUNCE_EVERY, |it, ctx| {
-            if let Some(database) = &mut it.database {
-                database.forward_announcements();
-                it.admission.check_inbox(database);
-                it.schedule_admission(ctx);
-            }
-        });
+        ctx.run_later(SLOW_POLL, Self::poll_file);
     }
 }
 
