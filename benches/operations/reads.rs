@@ -26,6 +26,10 @@ const RUNS: &[&str] = &[
     "jobs?tenant=large&top_level=true&newest_first=true&limit=20",
     "jobs?tenant=rare&top_level=true&newest_first=true&limit=20",
     "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=dead",
+    "jobs?tenant=rare&top_level=true&newest_first=true&limit=20&status=dead",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=running",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=succeeded",
+    "jobs?tenant=large&top_level=true&newest_first=true&limit=20&status=due",
 ];
 const REPEATS: usize = 7;
 

@@ -34,6 +34,9 @@ async fn read_pages(store: &StoreHandle) {
         query.statuses = vec![status];
         let page = admin.search(&query, None, 5).await.unwrap();
         assert_eq!(page.jobs.is_empty(), status != JobStatus::Due, "{status}");
+        runs.statuses = vec![status];
+        let page = admin.search(&runs, None, 1).await.unwrap();
+        assert_eq!(page.jobs.is_empty(), status != JobStatus::Due, "{status}");
     }
 }
 
@@ -77,4 +80,24 @@ async fn pages_read_only_their_own_rows_even_with_stale_plans() {
             "{before}, {after}: read {read} rows and entries, beside 20,000 jobs"
         );
     }
+}
+
+#[test_macros::actix]
+async fn a_tenants_page_of_failures_or_running_jobs_skips_no_other_jobs() {
+    let t = Subject::postgres().await;
+    let history = "
+        UPDATE meshwork.jobs SET tenant = 'acme';
+        UPDATE meshwork.job_states SET tenant = 'acme';
+        UPDATE ONLY meshwork.job_states SET tenant = 'globex', state = 6, finished_ms = 1 WHERE due_ms % 4 = 0";
+    SERVER.ask(&t.database(), &format!("{OTHERS}; {history}"));
+    let read = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE relname IN ('jobs', 'job_states')";
+    let mut runs = JobQuery::default();
+    (runs.tenant, runs.newest_first) = ("acme".parse().ok(), true);
+    for status in [JobStatus::Running, JobStatus::Retrying, JobStatus::Dead, JobStatus::Cancelled] {
+        runs.statuses = vec![status];
+        let page = t.admin().search(&runs, None, 5).await.unwrap();
+        assert_eq!((page.jobs.len(), page.next), (0, None), "{status}");
+    }
+    let read = read_statistic(&t, read).await;
+    assert!(read < 1_000, "read {read} index entries, beside 20,000 jobs");
 }

@@ -14,6 +14,7 @@ use super::flows::signals::{COUNT_UNREAD, IS_READ, SENT};
 use super::inspect::actors::{MESSAGES, SERIAL_KEY, STATE_KEYS};
 use super::inspect::search::{
     self, ACCEPTED, BODY, LATER, QUEUED, SET_ASIDE, SET_ASIDE_OLDEST_FIRST, TENANT_JOBS,
+    TENANT_SET_ASIDE,
 };
 use super::inspect::waits::WAITS;
 use super::jobs::attempts::{
@@ -164,6 +165,10 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
         (RUNNING, by_id.to_vec()),
         (ACCEPTED, listed("SEARCH s USING INTEGER PRIMARY KEY (rowid<?)")),
         (SET_ASIDE, listed("SEARCH s USING INDEX set_aside (seq<?)")),
+        (
+            TENANT_SET_ASIDE,
+            listed("SEARCH s USING INDEX meshwork_tenant_set_aside (tenant=? AND rowid<?)"),
+        ),
         (SET_ASIDE_OLDEST_FIRST, listed("SEARCH s USING INDEX set_aside (seq>?)")),
         (
             LATER[0],

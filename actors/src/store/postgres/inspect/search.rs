@@ -180,6 +180,17 @@ const SET_ASIDE: &str = scan!(
         "(SELECT * FROM ONLY meshwork.job_states WHERE state >= {FAILED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
     )
 );
+const TENANT_SET_ASIDE: &str = scan!(
+    "s.seq",
+    "0",
+    "0",
+    by_state!(
+        "(
+            SELECT * FROM ONLY meshwork.job_states WHERE state + 0 >= {FAILED} AND tenant = $12 AND tenant <> 'default' AND seq + 0 < $8
+            ORDER BY seq + 0 DESC LIMIT $1
+        ) s"
+    )
+);
 const SET_ASIDE_OLDEST_FIRST: &str = scan!(
     "s.seq",
     "0",
@@ -335,7 +346,9 @@ fn query(scan: &Scan) -> Query<'static> {
         SearchIndex::SetAside if scan.is_oldest_first => {
             (SET_ASIDE_OLDEST_FIRST, from.seq_ascending())
         }
-        SearchIndex::SetAside => (SET_ASIDE, from.seq),
+        SearchIndex::SetAside => {
+            (query.indexed_tenant().map_or(SET_ASIDE, |_| TENANT_SET_ASIDE), from.seq)
+        }
         SearchIndex::Later => (LATER, from.seq),
         SearchIndex::Queued => (QUEUED, from.seq),
         SearchIndex::Held => (HELD, from.seq),

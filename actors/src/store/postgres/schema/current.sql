@@ -268,6 +268,8 @@ CREATE INDEX serial_keys ON meshwork.job_states (tenant, serial_key, (due_by & {
 CREATE INDEX inheriting ON meshwork.job_states (handler) WHERE inherits IS NOT NULL;
 -- Failed, dead and cancelled jobs in the order of insertion, for operators' listings.
 CREATE INDEX set_aside ON meshwork.job_states (seq) WHERE state >= {FAILED};
+-- Each tenant's part of `set_aside`.
+CREATE INDEX tenant_set_aside ON meshwork.job_states (tenant, (seq + 0)) WHERE state + 0 >= {FAILED} AND tenant <> 'default';
 -- Dead and cancelled jobs by age, for retention and searches.
 CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
 
@@ -667,6 +669,8 @@ CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (CASE WHEN check_ms = 0
 CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms, added_in);
 -- All wakes: those that wait for a time, and then the others by transaction.
 CREATE INDEX wakes_by_span ON meshwork.limit_wakes (((CASE WHEN check_ms = 0 THEN added_in ELSE -1 END) + 0));
+-- Shows with one probe whether any key saves tokens.
+CREATE INDEX wakes_that_save ON meshwork.limit_wakes (saved_until_ms) WHERE saved_until_ms IS NOT NULL;
 -- The time of a lane's next wake-up.
 CREATE INDEX wakes_by_time ON meshwork.limit_wakes ((lane::bigint), wake_ms) WHERE wake_ms IS NOT NULL;
 

@@ -51,6 +51,10 @@ pub(crate) const SET_ASIDE: &str = entries!(
     "INDEXED BY set_aside",
     sql!("s.state >= " FAILED " AND s.seq < ?1 ORDER BY s.seq DESC")
 );
+pub(crate) const TENANT_SET_ASIDE: &str = entries!(
+    "INDEXED BY meshwork_tenant_set_aside",
+    sql!("s.state >= " FAILED " AND s.tenant = ?2 AND s.tenant <> 'default' AND s.seq < ?1 ORDER BY s.seq DESC")
+);
 pub(crate) const SET_ASIDE_OLDEST_FIRST: &str =
     entries!("INDEXED BY set_aside", sql!("s.state >= " FAILED " AND s.seq > ?1 ORDER BY s.seq"));
 pub(crate) const HELD: &str = entries!(
@@ -205,7 +209,10 @@ impl IndexScan<'_> {
             SearchIndex::SetAside if *is_oldest_first => {
                 self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
             }
-            SearchIndex::SetAside => self.entries(SET_ASIDE, below),
+            SearchIndex::SetAside => match query.indexed_tenant() {
+                Some(tenant) => self.entries(TENANT_SET_ASIDE, (below[0], tenant.as_str())),
+                None => self.entries(SET_ASIDE, below),
+            },
             SearchIndex::Held => self.entries(HELD, below),
             SearchIndex::Later => self.lanes(Self::later),
             SearchIndex::Queued => self.lanes(Self::queued),

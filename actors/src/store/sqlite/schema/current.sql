@@ -597,6 +597,8 @@ CREATE INDEX waking ON limit_wakes (handler, at_ms);
 
 -- Each tenant's jobs in the order of insertion, for searches. A mesh without tenants does not pay for it.
 CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
+-- Each tenant's part of `set_aside`.
+CREATE INDEX meshwork_tenant_set_aside ON job_states (tenant) WHERE state >= 5 AND tenant <> 'default';
 
 -- The queued and parked flows that resume from a suspension, which need no token of a rate.
 CREATE INDEX meshwork_resuming ON job_states (handler, priority DESC, tenant, due_ms)

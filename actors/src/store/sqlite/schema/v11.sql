@@ -39,6 +39,7 @@ CREATE INDEX due_of ON job_states (handler, affinity, priority DESC, tenant, due
 DROP INDEX parked;
 CREATE INDEX parked ON job_states (handler, limit_key, priority DESC, tenant, due_ms) WHERE due_by = -7 AND state IN (0, 5);
 CREATE INDEX meshwork_tenant_jobs ON jobs (tenant) WHERE tenant <> 'default';
+CREATE INDEX meshwork_tenant_set_aside ON job_states (tenant) WHERE state >= 5 AND tenant <> 'default';
 ALTER TABLE store ADD COLUMN weights_version INTEGER NOT NULL DEFAULT 0;
 CREATE TABLE meshwork_tenant_weights (
     tenant TEXT NOT NULL PRIMARY KEY,

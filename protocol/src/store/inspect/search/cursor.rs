@@ -14,7 +14,7 @@ use crate::store::request::Request;
 pub enum SearchIndex {
     /// All jobs, or those of the query's tenant, in the order of their acceptance.
     Accepted,
-    /// Failed, dead and cancelled jobs, in the order of their acceptance.
+    /// Failed, dead and cancelled jobs, or those of the query's tenant, in the order of their acceptance.
     SetAside,
     /// Scheduled and failed jobs, by lane, kind of wait and due time.
     Later,

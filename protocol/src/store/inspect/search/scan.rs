@@ -75,13 +75,22 @@ impl SearchIndex {
         }
     }
 
+    /// Returns `true` if a search finds all jobs with `status` in this index.
+    fn has_every(self, status: JobStatus) -> bool {
+        self.has(status) && status != JobStatus::Due
+    }
+
     /// Returns the indexes to read so that each job of `query` is found exactly once.
     pub(super) fn of(query: &JobQuery) -> Vec<Self> {
         let is_needed = |source: &Self| {
             JobStatus::ALL.into_iter().any(|it| query.has_status(it) && source.has(it))
         };
+        let has_all = |source: &Self| {
+            JobStatus::ALL.into_iter().all(|it| source.has_every(it) || !query.has_status(it))
+        };
         if query.newest_first {
-            vec![Self::Accepted]
+            // These three are in the order of acceptance.
+            vec![[Self::SetAside, Self::Held].into_iter().find(has_all).unwrap_or(Self::Accepted)]
         } else if query.halted {
             vec![Self::SetAside]
         } else if query.unique.is_some() && is_needed(&Self::Keyed) {

@@ -540,6 +540,7 @@ cases! {
         requests_ignore_unknown_jobs,
         closing_the_store_answers_earlier_requests_and_rejects_later_ones,
         jobs_are_listed_newest_first_in_pages,
+        a_tenants_jobs_of_each_status_are_listed_newest_first,
         listing_applies_its_filter,
         job_summary_reports_the_state_and_timestamps_of_the_job,
         job_record_includes_recent_attempt_errors,

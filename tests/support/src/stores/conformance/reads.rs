@@ -97,6 +97,61 @@ pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
     assert_eq!(none.jobs.len(), 1, "a page has room for one");
 }
 
+pub(super) async fn a_tenants_jobs_of_each_status_are_listed_newest_first(t: Subject) {
+    use JobStatus::{Cancelled, Dead, Due, Retrying, Running, Succeeded};
+    const STATUSES: [JobStatus; 6] = [Due, Running, Retrying, Succeeded, Dead, Cancelled];
+    const TENANTS: [&str; 3] = ["default", "x", "y"];
+    let (status_of, tenant_of) =
+        (|n: u64| STATUSES[n as usize % 6], |n: u64| TENANTS[n as usize / 6 % 3]);
+    let [a] = register(&t.store, ["a"]).await;
+    for n in 1..=54 {
+        let mut job = if matches!(status_of(n), Due | Cancelled) {
+            unclaimed(spec(n), "a")
+        } else {
+            claimed(n, &a)
+        };
+        job.spec = JobSpec { tenant: tenant_of(n).parse().unwrap(), ..spec(n) }.into();
+        insert(&t.store, &a, vec![job]).await;
+    }
+    // The order of the outcomes must not matter.
+    for n in (1..=54).rev().filter(|n| status_of(*n) != Due) {
+        start(&t.store, &a, vec![claim(n, 1)]).await;
+        let disposition = match status_of(n) {
+            Retrying => {
+                Disposition::RetryAfter { delay: Duration::from_secs(9), error: "no".into() }
+            }
+            Dead => Disposition::Dead("no".into()),
+            Succeeded => succeeded(n, 1).disposition,
+            Cancelled => {
+                ask(&t.store, Cancel { jobs: vec![id(n)] }).await.unwrap();
+                continue;
+            }
+            _ => continue,
+        };
+        finish(&t.store, vec![FinishedAttempt { claim: claim(n, 1), disposition }]).await;
+    }
+    let pairs = STATUSES
+        .iter()
+        .enumerate()
+        .flat_map(|(nth, first)| STATUSES[nth..].iter().map(move |second| vec![*first, *second]));
+    for (statuses, tenant) in pairs.flat_map(|it| ["default", "x"].map(|name| (it.clone(), name))) {
+        let is_listed = |n: &u64| tenant_of(*n) == tenant && statuses.contains(&status_of(*n));
+        let expected: Vec<_> = (1..=54).rev().filter(is_listed).map(id).collect();
+        let mut query = JobQuery::default();
+        (query.tenant, query.statuses, query.newest_first) = (tenant.parse().ok(), statuses, true);
+        let (mut cursor, mut listed) = (None, Vec::new());
+        loop {
+            let page = t.admin().search(&query, cursor, 2).await.unwrap();
+            listed.extend(page.jobs.iter().map(|job| job.id));
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        assert_eq!(listed, expected, "{query:?}");
+    }
+}
+
 pub(super) async fn listing_applies_its_filter(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of = |n, name: &str, tenant: &str| {

@@ -134,6 +134,7 @@ CREATE INDEX failed_keys ON meshwork.job_states (unique_of, tenant, unique_key) 
 CREATE INDEX serial_keys ON meshwork.job_states (tenant, serial_key, (due_by & {BEHIND}), seq) WHERE serial_key IS NOT NULL AND state IN ({UNFINISHED});
 CREATE INDEX inheriting ON meshwork.job_states (handler) WHERE inherits IS NOT NULL;
 CREATE INDEX set_aside ON meshwork.job_states (seq) WHERE state >= {FAILED};
+CREATE INDEX tenant_set_aside ON meshwork.job_states (tenant, (seq + 0)) WHERE state + 0 >= {FAILED} AND tenant <> 'default';
 CREATE INDEX ended ON meshwork.job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
 CREATE INDEX parked ON meshwork.job_states (limit_key, (handler + 0), priority DESC, tenant, due_ms, seq)
     WHERE limit_key IS NOT NULL AND due_by + 0 = {PARKED} AND state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED});
@@ -147,3 +148,4 @@ DROP INDEX meshwork.wakes_of_keys, meshwork.wakes_to_check;
 CREATE INDEX wakes_of_keys ON meshwork.limit_wakes (key, (CASE WHEN check_ms = 0 THEN added_in ELSE -1 END));
 CREATE INDEX wakes_to_check ON meshwork.limit_wakes (lane, rules, check_ms, added_in);
 CREATE INDEX wakes_by_span ON meshwork.limit_wakes (((CASE WHEN check_ms = 0 THEN added_in ELSE -1 END) + 0));
+CREATE INDEX wakes_that_save ON meshwork.limit_wakes (saved_until_ms) WHERE saved_until_ms IS NOT NULL;
