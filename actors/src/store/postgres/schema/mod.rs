@@ -60,6 +60,7 @@ pub const MIGRATIONS: &[Migration] = &[
         include_str!("functions/limits/backlogs.sql"),
         include_str!("functions/limits/parking.sql"),
         include_str!("functions/limits/savings.sql"),
+        include_str!("functions/limits/unparking.sql"),
         include_str!("functions/jobs/claims.sql"),
         include_str!("functions/limits/rivals.sql"),
         include_str!("functions/limits/admission.sql"),

@@ -30,14 +30,14 @@ IS_IN(id, span):
 WAKE_POSITION:
     (CASE WHEN w.check_ms = 0 THEN w.added_in ELSE -1 END)
 
--- The result of `count_costs`, which a statement computes at most once. Without jobs with costs, it is one index probe.
+-- The result of `count_costs`, which a statement computes at most once.
 HELD_COSTS(pending):
-    (SELECT meshwork.count_costs({pending}) WHERE EXISTS (SELECT FROM meshwork.permit_holders('')))
+    (SELECT meshwork.count_costs({pending}))
 
 -- The key of the wake `w` is still at its concurrency limit.
 IS_STILL_FULL:
-    (SELECT count(*) FROM (SELECT FROM meshwork.permit_holders(w.key) LIMIT w.full_at) s)
-    + coalesce(({HELD_COSTS('empty')} -> w.key ->> 0)::bigint, 0) >= w.full_at
+    SELECT count(*) = w.full_at OR count(*) + coalesce(({HELD_COSTS('empty')} -> w.key ->> 0)::bigint, 0) >= w.full_at
+    FROM (SELECT FROM meshwork.permit_holders(w.key) LIMIT w.full_at) s
 
 -- The caller becomes the owner of a due job, under a new fencing token.
 CLAIM(stamp):

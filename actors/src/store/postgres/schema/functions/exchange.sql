@@ -128,6 +128,7 @@ CREATE OR REPLACE FUNCTION meshwork.exchange(
 DECLARE
     lists jsonb;
     is_locked boolean;
+    has_spans boolean;
     me meshwork.caller;
     new meshwork.insertion;
     unsettled uuid[];
@@ -142,7 +143,7 @@ BEGIN
         AND meshwork.lock_lease(name, is_repeat OR (strpos(rare, '"undo":') > 0) IS TRUE);
     me := meshwork.identify(epoch, name, generation);
     IF me.limit_scopes > 0 THEN
-        PERFORM meshwork.recall_spans(epoch, memory::jsonb);
+        has_spans := meshwork.recall_spans(epoch, memory::jsonb -> 'spans');
     END IF;
     IF is_repeat OR rare IS NOT NULL THEN
         lists := rare;

@@ -31,7 +31,7 @@ BEGIN
     END IF;
     IF me.limit_scopes & {LANE_LIMITS} > 0 THEN
         gating := meshwork.estimate_gates(me, gating, ARRAY(
-            SELECT g FROM unnest(nths) nth, meshwork.lane_labels(search.lanes[nth]) v, meshwork.gate_of(v.scope, v.name) g
+            SELECT g FROM unnest(nths) nth, meshwork.lane_labels(search.lanes[nth]) v, meshwork.gate_in(me.limit_scopes, v.scope, v.name) g
             WHERE NOT gating.rooms ? g.label
         ));
         nths := ARRAY(SELECT nth FROM unnest(nths) nth WHERE NOT EXISTS (
@@ -49,13 +49,13 @@ BEGIN
         ranges := found_now.ranges;
         EXIT WHEN me.limit_scopes & {TENANT_LIMITS} = 0;
         gating := meshwork.estimate_gates(me, gating, ARRAY(
-            SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_of(1, r.tenant) g
+            SELECT g FROM (SELECT DISTINCT tenant FROM unnest(ranges)) r, meshwork.gate_in(me.limit_scopes, 1, r.tenant) g
             WHERE NOT gating.rooms ? g.label
         ));
         EXIT WHEN NOT EXISTS (SELECT FROM unnest(ranges) r WHERE gating.rooms -> ('1 ' || r.tenant) = '0');
         -- Other tenants with claimed jobs are likely to be next. Knowing them now saves further searches.
         gating := meshwork.estimate_gates(me, gating, ARRAY(
-            SELECT g FROM jsonb_object_keys(gating.held) k, meshwork.gate_of(1, substr(k, 3)) g
+            SELECT g FROM jsonb_object_keys(gating.held) k, meshwork.gate_in(me.limit_scopes, 1, substr(k, 3)) g
             WHERE k LIKE '1 %' AND NOT gating.rooms ? k
         ));
         search.skipped := (
@@ -82,7 +82,7 @@ BEGIN
     RETURN ARRAY(
         SELECT r.key FROM jsonb_each(gating.rooms) r WHERE CASE WHEN gating.locked ? r.key AND (
             r.value = '0' OR gating.savings <> '{}' AND r.key LIKE '0 %'
-                AND r.value::bigint <= (SELECT v.permits FROM meshwork.saved_before(gating.savings, substr(r.key, 3), NULL, NULL, NULL) v)
+                AND r.value::bigint <= meshwork.saved_permits(gating.savings, substr(r.key, 3))
         ) THEN
             r.key NOT LIKE '0 %' OR r.key = ANY (gating.contested) OR gating.floors IS NOT NULL AND EXISTS (
                 SELECT FROM unnest(gating.lanes) lane WHERE gating.floors ? meshwork.backlog_name(ROW(substr(r.key, 3), lane)::meshwork.backlog)
@@ -101,7 +101,7 @@ BEGIN
         SELECT g FROM (
             SELECT b.name FROM meshwork.limit_buckets b WHERE b.scope = 2
             UNION SELECT substr(k, 3) FROM jsonb_object_keys(gating.held) k WHERE k LIKE '2 %'
-        ) q, meshwork.gate_of(2, q.name) g WHERE NOT gating.rooms ? g.label
+        ) q, meshwork.gate_in(me.limit_scopes, 2, q.name) g WHERE NOT gating.rooms ? g.label
     ));
     gating.closed_queues := ARRAY(SELECT substr(r.key, 3) FROM jsonb_each(gating.rooms) r WHERE r.key LIKE '2 %' AND r.value = '0');
 END $$;
@@ -251,11 +251,13 @@ BEGIN
             WHERE s.limit_key IS NOT NULL OR me.limit_scopes & {KEYLESS_LIMITS} > 0 GROUP BY 1, 2, 3, 4, 5
         ) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
-    ) d, meshwork.gate_of(d.scope, d.name) g;
+    ) d, meshwork.gate_in(me.limit_scopes, d.scope, d.name) g;
     IF gates IS NULL THEN
         RETURN;
     END IF;
-    gating := meshwork.lock_gates(me, gating, gates);
+    IF NOT gating.locked ?& labels THEN
+        gating := meshwork.lock_gates(me, gating, gates);
+    END IF;
     SELECT array_agg((gating.rooms ->> label)::integer), array_agg((gating.tokens ->> label)::bigint) INTO rooms, tokens FROM unnest(labels) label;
     has_costs := has_costs OR gating.savings <> '{}';
     IF gating.yielding IS NOT NULL AND {RIVALS_MAX} >= ANY (rooms) THEN
@@ -331,7 +333,7 @@ CREATE OR REPLACE FUNCTION meshwork.held_gates(me meshwork.caller, stamps int8ra
 BEGIN
     RETURN ARRAY(
         SELECT DISTINCT g FROM meshwork.claims_of(me.node) s, meshwork.names_of(me.limit_scopes, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v,
-            meshwork.gate_of(v.scope, v.name) g
+            meshwork.gate_in(me.limit_scopes, v.scope, v.name) g
         WHERE s.stamp <@ stamps
     );
 END $$;
@@ -353,7 +355,7 @@ BEGIN
             SELECT scope, name FROM meshwork.names_of(me.limit_scopes & ~{HANDLER_LIMITS}, u.limit_key, NULL, u.tenant, u.queue, NULL)
             UNION ALL SELECT 3, u.handler WHERE me.limit_scopes & {HANDLER_LIMITS} > 0
         ) v GROUP BY 1, 2
-    ) d, meshwork.gate_of(d.scope, d.name) g, LATERAL (SELECT least(g.concurrency, g.burst) AS size) c, LATERAL (
+    ) d, meshwork.gate_in(me.limit_scopes, d.scope, d.name) g, LATERAL (SELECT least(g.concurrency, g.burst) AS size) c, LATERAL (
         SELECT d.is_wanted AND is_plain AND d.jobs <= c.size / 2 AND NOT (
             -- A serial job is not parked with the others of its limit key, but must not overtake them either.
             it.heads IS NOT NULL AND d.scope = 0 AND EXISTS (SELECT FROM meshwork.wakes_of(d.name) OFFSET 0)

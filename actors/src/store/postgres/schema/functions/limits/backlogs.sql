@@ -3,10 +3,21 @@
 -- `floors` maps 'LANE KEY' and then 'PRIORITY TENANT' to [due_ms, seq], or to null if the range has not been searched in this
 -- period. It has the ranges from which the node has unparked jobs, and is null while claims are cheap.
 
+-- What a turn needs to know about a parked or offered job. `cost` is its cost at the backlog's key.
+CREATE TYPE meshwork.parked_job AS (
+    id uuid, state smallint, priority smallint, tenant text COLLATE "C", due_ms bigint, seq bigint, suspect boolean, queue text, cost integer
+);
+
 -- Lists the parked and offered jobs of a backlog. The planner inlines this function and the other SQL functions here.
 CREATE OR REPLACE FUNCTION meshwork.parked_jobs(b meshwork.backlog) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
     SELECT * FROM ONLY meshwork.job_states s
     WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
+$$;
+
+CREATE OR REPLACE FUNCTION meshwork.as_parked(s meshwork.job_states, key text) RETURNS meshwork.parked_job LANGUAGE sql IMMUTABLE AS $$
+    SELECT ROW(
+        s.id, s.state, s.priority, s.tenant, s.due_ms, s.seq, s.suspect, coalesce(s.queue, 'default'), coalesce((s.limit_costs -> key)::integer, 1)
+    )::meshwork.parked_job
 $$;
 
 CREATE OR REPLACE FUNCTION meshwork.backlog_name(b meshwork.backlog) RETURNS text LANGUAGE sql IMMUTABLE AS $$
@@ -20,72 +31,75 @@ RETURNS TABLE (name text, level integer, tenant text, from_ms bigint, from_seq b
     FROM jsonb_each(floors -> meshwork.backlog_name(b)) f
 $$;
 
--- Splits the tenants from `low` up to but excluding `high` into parts, each of which is one index scan. All but the first begin at a floor.
-CREATE OR REPLACE FUNCTION meshwork.split_tenants(b meshwork.backlog, floors jsonb, of_level integer, low text, high text)
-RETURNS TABLE (from_tenant text, from_ms bigint, from_seq bigint, to_tenant text) LANGUAGE plpgsql IMMUTABLE ROWS 1 AS $$
+-- Returns up to `most` jobs of one priority, from a position in the index up to but excluding the tenant `high`, if that is given.
+CREATE OR REPLACE FUNCTION meshwork.parked_from(
+    b meshwork.backlog, level integer, low text, from_ms bigint, from_seq bigint, high text, most integer
+) RETURNS meshwork.parked_job[] LANGUAGE plpgsql AS $$
+BEGIN
+    IF high IS NULL THEN
+        RETURN ARRAY(
+            SELECT meshwork.as_parked(s, b.key) FROM meshwork.parked_jobs(b) s
+            WHERE s.priority = level AND (s.tenant, s.due_ms, s.seq) >= (low, from_ms, from_seq) ORDER BY s.tenant, s.due_ms, s.seq LIMIT most
+        );
+    END IF;
+    RETURN ARRAY(
+        SELECT meshwork.as_parked(s, b.key) FROM meshwork.parked_jobs(b) s
+        WHERE s.priority = level AND (s.tenant, s.due_ms, s.seq) >= (low, from_ms, from_seq) AND s.tenant < high
+        ORDER BY s.tenant, s.due_ms, s.seq LIMIT most
+    );
+END $$;
+
+-- Returns up to `most` jobs of one priority whose tenant is at least `low`, and less than `high` if that is given. It begins a
+-- new index scan at each floor.
+CREATE OR REPLACE FUNCTION meshwork.parked_at(b meshwork.backlog, floors jsonb, of_level integer, low text, high text, most integer)
+RETURNS meshwork.parked_job[] LANGUAGE plpgsql AS $$
 DECLARE
+    jobs meshwork.parked_job[] := '{}';
+    from_ms bigint := 0;
+    from_seq bigint := 0;
     r record;
 BEGIN
-    from_tenant := low;
-    from_ms := 0;
-    from_seq := 0;
     IF floors IS NOT NULL THEN
         FOR r IN
             SELECT * FROM meshwork.known_ranges(b, floors) k
             WHERE k.level = of_level AND k.tenant >= low COLLATE "C" AND (k.tenant >= high COLLATE "C") IS NOT TRUE ORDER BY k.tenant COLLATE "C"
         LOOP
-            IF r.tenant <> low THEN
-                to_tenant := r.tenant;
-                RETURN NEXT;
+            IF r.tenant <> low COLLATE "C" THEN
+                jobs := jobs || meshwork.parked_from(b, of_level, low, from_ms, from_seq, r.tenant COLLATE "C", most - cardinality(jobs));
+                IF cardinality(jobs) = most THEN
+                    RETURN jobs;
+                END IF;
             END IF;
-            from_tenant := r.tenant;
+            low := r.tenant;
             from_ms := r.from_ms;
             from_seq := r.from_seq;
         END LOOP;
     END IF;
-    to_tenant := high;
-    RETURN NEXT;
+    RETURN jobs || meshwork.parked_from(b, of_level, low COLLATE "C", from_ms, from_seq, high, most - cardinality(jobs));
 END $$;
 
--- Lists the jobs of one priority whose tenant is at least `low`, and less than `high` if that is given.
-CREATE OR REPLACE FUNCTION meshwork.parked_at(b meshwork.backlog, floors jsonb, level integer, low text, high text)
-RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT s.* FROM meshwork.split_tenants(b, floors, level, low, high) p CROSS JOIN LATERAL ((
-        SELECT * FROM meshwork.parked_jobs(b) s
-        WHERE s.priority = level AND (s.tenant, s.due_ms, s.seq) >= (p.from_tenant, p.from_ms, p.from_seq) AND s.tenant < p.to_tenant
-        ORDER BY s.tenant, s.due_ms, s.seq
-    ) UNION ALL (
-        SELECT * FROM meshwork.parked_jobs(b) s
-        WHERE s.priority = level AND (s.tenant, s.due_ms, s.seq) >= (p.from_tenant, p.from_ms, p.from_seq) AND p.to_tenant IS NULL
-        ORDER BY s.tenant, s.due_ms, s.seq
-    )) s
-$$;
-
--- Splits the priorities less than `below` into gaps, each with the known priority that follows it. The last gap has none.
-CREATE OR REPLACE FUNCTION meshwork.split_levels(b meshwork.backlog, floors jsonb, below integer)
-RETURNS TABLE (gap_below integer, known integer) LANGUAGE plpgsql IMMUTABLE ROWS 1 AS $$
+-- Returns up to `most` jobs with a priority less than `below`. One index scan reads each gap between the priorities that have floors.
+CREATE OR REPLACE FUNCTION meshwork.parked_below(b meshwork.backlog, floors jsonb, below integer, most integer)
+RETURNS meshwork.parked_job[] LANGUAGE plpgsql AS $$
+DECLARE
+    jobs meshwork.parked_job[] := '{}';
+    known integer;
 BEGIN
-    gap_below := below;
-    IF floors IS NOT NULL THEN
-        FOR known IN SELECT DISTINCT k.level FROM meshwork.known_ranges(b, floors) k WHERE k.level < below ORDER BY 1 DESC LOOP
-            RETURN NEXT;
-            gap_below := known;
-        END LOOP;
-        known := NULL;
-    END IF;
-    RETURN NEXT;
+    LOOP
+        IF floors IS NOT NULL THEN
+            SELECT max(k.level) INTO known FROM meshwork.known_ranges(b, floors) k WHERE k.level < below;
+        END IF;
+        jobs := jobs || ARRAY(
+            SELECT meshwork.as_parked(s, b.key) FROM meshwork.parked_jobs(b) s WHERE s.priority < below AND s.priority > coalesce(known, -32769)
+            ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq LIMIT most - cardinality(jobs)
+        );
+        EXIT WHEN known IS NULL OR cardinality(jobs) = most;
+        jobs := jobs || meshwork.parked_at(b, floors, known, '', NULL, most - cardinality(jobs));
+        EXIT WHEN cardinality(jobs) = most;
+        below := known;
+    END LOOP;
+    RETURN jobs;
 END $$;
-
--- Lists the jobs with a priority less than `below`.
-CREATE OR REPLACE FUNCTION meshwork.parked_below(b meshwork.backlog, floors jsonb, below integer)
-RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
-    SELECT s.* FROM meshwork.split_levels(b, floors, below) l CROSS JOIN LATERAL ((
-        SELECT * FROM meshwork.parked_jobs(b) s WHERE s.priority < l.gap_below AND s.priority > coalesce(l.known, -32769)
-        ORDER BY s.priority DESC, s.tenant, s.due_ms, s.seq
-    ) UNION ALL (
-        SELECT * FROM meshwork.parked_at(b, floors, l.known, '', NULL) WHERE l.known IS NOT NULL
-    )) s
-$$;
 
 -- Returns the last tenant that has jobs of a priority, or a later one that has had some.
 CREATE OR REPLACE FUNCTION meshwork.last_tenant(b meshwork.backlog, floors jsonb, of_level integer) RETURNS text LANGUAGE plpgsql AS $$

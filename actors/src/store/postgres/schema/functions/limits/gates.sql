@@ -16,14 +16,26 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- The planner inlines this function and the next four.
-CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
+CREATE OR REPLACE FUNCTION meshwork.is_paused(of_scope integer, of_name text) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM meshwork.limit_pauses p
+        WHERE p.scope = of_scope AND p.name = of_name COLLATE "C" AND p.end_ms + 0 > meshwork.steady_ms(meshwork.unix_ms())
+    );
+END $$;
+
+-- Returns the gate of a name, if it has one. `scopes` is the store's `limit_scopes`. The planner inlines this function and the next five.
+CREATE OR REPLACE FUNCTION meshwork.gate_in(scopes integer, of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
     SELECT of_scope::text || ' ' || name, of_scope, name, CASE WHEN p.is_paused THEN 0 ELSE l.concurrency END,
         (l.per_ms * 1000 + l.rate - 1) / l.rate, coalesce(l.burst, l.rate)
-    FROM (SELECT EXISTS (
-        SELECT FROM meshwork.limit_pauses p WHERE p.scope = of_scope AND p.name = $2 AND p.end_ms > meshwork.steady_ms(meshwork.unix_ms())
-    ) AS is_paused OFFSET 0) p LEFT JOIN meshwork.rule(of_scope, name) l ON true
+    FROM (SELECT scopes & {HAS_PAUSES} > 0 AND meshwork.is_paused(of_scope, name) AS is_paused OFFSET 0) p
+    LEFT JOIN meshwork.rule(of_scope, name) l ON true
     WHERE p.is_paused OR l.concurrency IS NOT NULL OR l.rate IS NOT NULL
+$$;
+
+-- The same for a caller that does not know whether the store has pauses.
+CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
+    SELECT * FROM meshwork.gate_in({HAS_PAUSES}, of_scope, name)
 $$;
 
 -- Returns a job's limit keys with their costs. The `LIMIT` is an estimate for the planner.
@@ -50,10 +62,13 @@ $$;
 -- Maps the limit keys of claimed and running jobs with costs to their [jobs, tokens of unstarted jobs].
 CREATE OR REPLACE FUNCTION meshwork.count_costs(pending int8range) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
+    IF NOT EXISTS (SELECT FROM meshwork.permit_holders('')) THEN
+        RETURN NULL;
+    END IF;
     RETURN (
         SELECT jsonb_object_agg(u.key, ARRAY[u.jobs, coalesce(u.unstarted, 0)]) FROM (
             SELECT c.key, count(*) AS jobs,
-                sum(c.value::integer) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES}) AS unstarted
+                sum(c.value::integer) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT s.resumes) AS unstarted
             FROM meshwork.permit_holders('') s, jsonb_each(s.limit_costs) c GROUP BY 1
         ) u
     );
@@ -78,7 +93,7 @@ LANGUAGE sql STABLE AS $$
     FROM (SELECT CASE WHEN g.scope = 0 THEN {HELD_COSTS(pending)} -> g.name ELSE held -> g.label END AS counts OFFSET 0) others,
     LATERAL (
         SELECT count(*) + coalesce((others.counts ->> 0)::bigint, 0) AS jobs,
-            count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT {RESUMES})
+            count(*) FILTER (WHERE (s.started IS NULL OR s.started <@ pending) AND NOT s.resumes)
                 + coalesce((others.counts ->> 1)::bigint, 0) AS unstarted,
             CASE WHEN g.interval_us IS NOT NULL THEN greatest((
                 SELECT b.full_us - now_ms * 1000 FROM meshwork.limit_buckets b
@@ -238,12 +253,7 @@ BEGIN
         least(gating.retry_ms, CASE WHEN busy <> '{}' THEN now_ms + 5 END),
         gating.tokens || coalesce(jsonb_object_agg(g.label, m.tokens) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
         gating.empty_us || coalesce(jsonb_object_agg(g.label, m.empty_us) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
-        gating.savings || ARRAY(
-            SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for, w.kept_for)::meshwork.saving
-            FROM unnest(gates) k CROSS JOIN LATERAL (
-                SELECT * FROM meshwork.wakes_of(k.name) w WHERE w.saved_until_ms > now_ms OFFSET 0
-            ) w WHERE k.scope = 0 AND (SELECT meshwork.has_wakes()) ORDER BY w.key, w.lane, w.seq DESC
-        )
+        gating.savings || CASE WHEN EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.saved_until_ms > now_ms) THEN meshwork.read_savings(gates, now_ms) END
     INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms, gating.tokens, gating.empty_us, gating.savings
     FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, now_ms) m;
 END $$;
@@ -286,7 +296,7 @@ BEGIN
             GROUP BY 1, 2, 3, 4, 5
         ) s, meshwork.names_of(me.limit_scopes >> 4, s.limit_key, s.limit_costs, s.tenant, s.queue, s.handler) v
         GROUP BY 1, 2
-    ) n, meshwork.gate_of(n.scope, n.name) g
+    ) n, meshwork.gate_in(me.limit_scopes, n.scope, n.name) g
     WHERE g.interval_us IS NOT NULL ORDER BY g.scope, g.name
     ON CONFLICT (scope, name) DO UPDATE SET interval_us = excluded.interval_us, full_us = excluded.full_us
         + CASE WHEN b.interval_us = excluded.interval_us THEN greatest(b.full_us - now_us, 0) ELSE 0 END;

@@ -7,13 +7,13 @@
 --
 -- Spans stay correct for a whole epoch, however old they are. They are part of the node's memory, under 'spans'.
 
--- Makes the spans in `memory` apply until the end of the transaction.
-CREATE OR REPLACE FUNCTION meshwork.recall_spans(epoch bigint, memory jsonb) RETURNS text LANGUAGE sql AS $$
-    SELECT CASE WHEN (memory -> 'spans' -> 'epoch')::bigint = epoch THEN
-        set_config('meshwork.spans_of_claims', memory -> 'spans' ->> 'claims', true)
-        || set_config('meshwork.spans_of_wakes', memory -> 'spans' ->> 'wakes', true)
-    END
-$$;
+-- Makes `spans` apply until the end of the transaction, if they are of this epoch.
+CREATE OR REPLACE FUNCTION meshwork.recall_spans(epoch bigint, spans jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN (spans -> 'epoch')::bigint = epoch THEN
+        set_config('meshwork.spans_of_claims', spans ->> 'claims', true) || set_config('meshwork.spans_of_wakes', spans ->> 'wakes', true)
+    END IS NOT NULL;
+END $$;
 
 -- Returns the spans of 'claims' or 'wakes' in ascending order. The planner inlines the SQL functions in this file.
 CREATE OR REPLACE FUNCTION meshwork.spans(kind text) RETURNS int8range[] LANGUAGE sql STABLE AS $$
@@ -33,9 +33,9 @@ CREATE OR REPLACE FUNCTION meshwork.claims_of(node integer) RETURNS SETOF meshwo
 $$;
 
 -- Lists the jobs that hold a permit of their only limit key `key`, or those that have costs if `key` is ''.
-CREATE OR REPLACE FUNCTION meshwork.permit_holders(key text) RETURNS SETOF meshwork.job_states LANGUAGE sql STABLE AS $$
+CREATE OR REPLACE FUNCTION meshwork.permit_holders(key text) RETURNS TABLE (started bigint, resumes boolean, limit_costs jsonb) LANGUAGE sql STABLE AS $$
     SELECT s.* FROM unnest(meshwork.spans('claims')) span CROSS JOIN LATERAL (
-        SELECT * FROM ONLY meshwork.job_states s WHERE s.limit_key IS NOT NULL AND s.state + 0 = {CLAIMED}
+        SELECT s.started, {RESUMES}, s.limit_costs FROM ONLY meshwork.job_states s WHERE s.limit_key IS NOT NULL AND s.state + 0 = {CLAIMED}
             AND CASE WHEN s.limit_costs IS NULL THEN s.limit_key ELSE '' END = key AND {IS_IN(s.claimed_in, span)} OFFSET 0
     ) s
 $$;

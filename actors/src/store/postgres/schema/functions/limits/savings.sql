@@ -1,4 +1,4 @@
--- Keeps a key's saving for a job that waits at another key. `gates::savings` in `meshwork-protocol` is the specification.
+-- Saves a key's tokens and permits for a job that cannot start yet. `gates::savings` in `meshwork-protocol` is the specification.
 
 -- Returns whether `of_tenant` is not alone in the highest priority that is parked at a key in some lane.
 CREATE OR REPLACE FUNCTION meshwork.has_other_tenants(of_key text, of_tenant text) RETURNS boolean LANGUAGE plpgsql {INDEX_ORDER} AS $$
@@ -55,5 +55,94 @@ BEGIN
             WHERE s.id = w.kept_for AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OFFSET 0
         ) s
         WHERE meshwork.may_keep(me, b.key, s.limit_key, s.tenant)
+    );
+END $$;
+
+-- Drops the savings that the turns of the served backlogs replace, and renews the kept ones. `earlier` has all savings from before the turns.
+CREATE OR REPLACE FUNCTION meshwork.begin_turns(me meshwork.caller, INOUT gating meshwork.gating, OUT earlier meshwork.saving[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    earlier := meshwork.renew_kept(me, gating.served) || ARRAY(
+        SELECT v FROM unnest(gating.savings) v WHERE v.kept_for IS NULL OR ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served)
+    );
+    gating.savings := ARRAY(
+        SELECT v FROM unnest(earlier) v
+        WHERE v.kept_for IS NOT NULL OR ROW(v.key, v.lane)::meshwork.backlog <> ALL (gating.served) OR gating.rooms -> ('0 ' || v.key) = '0'
+    );
+END $$;
+
+-- Returns `savings` with a new one. If its backlog has a kept saving, that stays and takes the new one's time, which says when
+-- to check the backlog again.
+CREATE OR REPLACE FUNCTION meshwork.add_saving(savings meshwork.saving[], new meshwork.saving) RETURNS meshwork.saving[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN EXISTS (SELECT FROM unnest(savings) v WHERE v.key = new.key AND v.lane = new.lane AND v.kept_for IS NOT NULL) THEN ARRAY(
+        SELECT CASE WHEN v.key = new.key AND v.lane = new.lane THEN ROW(v.key, v.lane, v.tokens, new.until_ms, v.place, v.kept_for)::meshwork.saving ELSE v END
+        FROM unnest(savings) v
+    ) ELSE savings || new END;
+END $$;
+
+-- Counts the `jobs` of a turn up to the first that lacks tokens or a permit. If the first job of the turn lacks them or
+-- costs several tokens, the key saves for it. `is_closed` is whether that job's tenant or queue has no room.
+CREATE OR REPLACE FUNCTION meshwork.fit_turn(
+    me meshwork.caller, INOUT gating meshwork.gating, g meshwork.gate, lane integer, earlier meshwork.saving[], jobs meshwork.parked_job[],
+    is_closed boolean, OUT count integer
+) LANGUAGE plpgsql AS $$
+DECLARE
+    room CONSTANT bigint := gating.rooms -> g.label;
+    tokens CONSTANT bigint := gating.tokens -> g.label;
+    job meshwork.parked_job;
+    spent bigint := 0;
+    saved_tokens bigint := 0;
+    saved_permits integer;
+    since_ms bigint;
+    -- The tokens that the key needs for this job and those before it.
+    total bigint;
+    fits boolean;
+BEGIN
+    count := 0;
+    FOREACH job IN ARRAY jobs LOOP
+        IF earlier <> '{}' THEN
+            SELECT greatest(saved_tokens, v.tokens), greatest(saved_permits, nullif(v.permits, 0)), meshwork.saved_since(earlier, g.name, job.seq)
+            INTO saved_tokens, saved_permits, since_ms FROM meshwork.saved_before(earlier, g.name, job.priority, job.seq, lane) v;
+        END IF;
+        total := spent + least(job.cost, g.burst) + saved_tokens;
+        fits := (total > tokens OR count + saved_permits >= room) IS NOT TRUE;
+        IF count = 0 AND (NOT fits OR tokens IS NOT NULL AND (least(job.cost, g.burst) > 1 OR since_ms IS NOT NULL)) THEN
+            gating.savings := meshwork.add_saving(gating.savings, ROW(
+                g.name, lane, CASE WHEN NOT is_closed AND (fits OR total > tokens) THEN least(job.cost, g.burst) ELSE 0 END,
+                {WAKE_FALLBACK_MS} + CASE WHEN fits THEN me.steady_ms ELSE least(me.steady_ms + {WAKE_FALLBACK_MS}, CASE WHEN total > tokens
+                    THEN greatest(((gating.empty_us -> g.label)::bigint + total * g.interval_us + 999) / 1000, me.steady_ms + 1)
+                END) END,
+                ARRAY[-job.priority::bigint, coalesce(since_ms, me.steady_ms), job.seq], NULL
+            )::meshwork.saving);
+        END IF;
+        EXIT WHEN NOT fits;
+        count := count + 1;
+        spent := spent + job.cost;
+    END LOOP;
+    -- If the turn has ended at a costly job, the key has to save for it next, even if no offered job has costs.
+    gating.has_costs := gating.has_costs OR cardinality(jobs) > greatest(count, 1);
+END $$;
+
+-- Returns a backlog's saving, if it has one.
+CREATE OR REPLACE FUNCTION meshwork.saving_of(savings meshwork.saving[], of_key text, of_lane integer) RETURNS meshwork.saving
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN (SELECT v FROM unnest(savings) v WHERE v.key = of_key AND v.lane = of_lane LIMIT 1);
+END $$;
+
+-- Returns the number of permits that a key saves.
+CREATE OR REPLACE FUNCTION meshwork.saved_permits(savings meshwork.saving[], key text) RETURNS integer LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN (SELECT v.permits FROM meshwork.saved_before(savings, key, NULL, NULL, NULL) v);
+END $$;
+
+-- Returns the stored savings of the keys among `gates`.
+CREATE OR REPLACE FUNCTION meshwork.read_savings(gates meshwork.gate[], now_ms bigint) RETURNS meshwork.saving[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT DISTINCT ON (w.key, w.lane) ROW(w.key, w.lane, w.saved_tokens, w.saved_until_ms, w.saved_for, w.kept_for)::meshwork.saving
+        FROM unnest(gates) k CROSS JOIN LATERAL (SELECT * FROM meshwork.wakes_of(k.name) w WHERE w.saved_until_ms + 0 > now_ms OFFSET 0) w
+        WHERE k.scope = 0 ORDER BY w.key, w.lane, w.seq DESC
     );
 END $$;
