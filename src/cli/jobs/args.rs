@@ -165,7 +165,7 @@ pub(crate) struct JobsArgs {
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
 
-    /// List newest first, and miss no job whose status changes meanwhile. Slow in a large database.
+    /// List newest first, and miss no job whose status changes meanwhile. This may read every job.
     /// Without this, --status lists waiting jobs by handler and queue
     #[arg(long, conflicts_with = "id")]
     pub(crate) newest_first: bool,

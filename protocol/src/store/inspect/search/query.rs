@@ -64,10 +64,12 @@ pub struct JobQuery {
     pub metadata: Option<(String, String)>,
     /// Omits children, compensations, and the messages and timers of actors.
     pub top_level: bool,
-    /// Lists the jobs newest first, and misses none whose status changes during the search. A search
-    /// for due or scheduled jobs then reads every job, or every job of the `tenant` unless that is
-    /// the default one. Otherwise, it reads only the waiting jobs, and lists them by handler and
-    /// queue. Bulk actions ignore this field.
+    /// Lists the jobs newest first, and misses none whose status changes during the search.
+    ///
+    /// Running jobs have an index for this order, and so have retrying, dead and cancelled jobs
+    /// together. Any other search reads every job, or every job of the `tenant` unless that is the
+    /// default one. Without this flag, a search for waiting jobs reads only those, and lists them by
+    /// handler and queue. Bulk actions ignore this field.
     pub newest_first: bool,
     /// Matches the jobs that were counted in one time interval of a chart.
     #[doc(hidden)]

@@ -89,7 +89,8 @@ impl SearchIndex {
             JobStatus::ALL.into_iter().all(|it| source.has_every(it) || !query.has_status(it))
         };
         if query.newest_first {
-            // These three are in the order of acceptance.
+            // Only `SetAside`, `Held` and `Accepted` are in the order of acceptance. On PostgreSQL,
+            // they may differ in the order of jobs that were accepted concurrently.
             vec![[Self::SetAside, Self::Held].into_iter().find(has_all).unwrap_or(Self::Accepted)]
         } else if query.halted {
             vec![Self::SetAside]

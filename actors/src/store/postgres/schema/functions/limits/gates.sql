@@ -24,7 +24,8 @@ BEGIN
     );
 END $$;
 
--- Returns the gate of a name, if it has one. `scopes` is the store's `limit_scopes`. The planner inlines this function and the next five.
+-- Returns the gate of a name, if it has one. `scopes` is the store's `limit_scopes`, which may lack a new pause unless it was
+-- read under the caller's lease lock. The planner inlines this function and the next five.
 CREATE OR REPLACE FUNCTION meshwork.gate_in(scopes integer, of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
     SELECT of_scope::text || ' ' || name, of_scope, name, CASE WHEN p.is_paused THEN 0 ELSE l.concurrency END,
         (l.per_ms * 1000 + l.rate - 1) / l.rate, coalesce(l.burst, l.rate)
@@ -33,7 +34,7 @@ CREATE OR REPLACE FUNCTION meshwork.gate_in(scopes integer, of_scope integer, na
     WHERE p.is_paused OR l.concurrency IS NOT NULL OR l.rate IS NOT NULL
 $$;
 
--- The same for a caller that does not know whether the store has pauses.
+-- Like `gate_in`, for a caller that does not know whether the store has pauses.
 CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$
     SELECT * FROM meshwork.gate_in({HAS_PAUSES}, of_scope, name)
 $$;

@@ -181,7 +181,7 @@ END $$;
 -- joined or left a backlog, so that the key saves for its next job.
 CREATE OR REPLACE FUNCTION meshwork.note_backlogs(me meshwork.caller, gating meshwork.gating) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    -- Where each list ends if they are joined.
+    -- The end positions of the lists in their concatenation.
     served CONSTANT integer := cardinality(gating.served);
     drawn CONSTANT integer := served + cardinality(gating.drawn);
     grown CONSTANT integer := drawn + cardinality(gating.grown);
@@ -247,7 +247,7 @@ BEGIN
     IF changes IS NULL THEN
         RETURN;
     END IF;
-    -- Only the rows that the last statement has seen are deleted. A newer row stands for jobs that it has not seen.
+    -- Only the rows that the previous statement has seen are deleted. A newer row stands for jobs that it has not seen.
     WITH b AS MATERIALIZED (
         SELECT * FROM jsonb_to_recordset(changes) b(
             key text, lane integer, check_ms bigint, full_at integer, wake_ms bigint, saved_tokens bigint, saved_until_ms bigint,

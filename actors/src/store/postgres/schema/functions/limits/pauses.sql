@@ -1,4 +1,4 @@
--- Pauses limit keys and tenants. `gate_of` gives a paused name a concurrency of 0. `store::limits::pauses` in
+-- Pauses limit keys and tenants. `gate_in` gives a paused name a concurrency of 0. `store::limits::pauses` in
 -- `meshwork-protocol` is the specification.
 --
 -- Only a transaction that has locked the row of `store` changes `limit_pauses`.

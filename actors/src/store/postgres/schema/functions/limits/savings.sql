@@ -81,15 +81,14 @@ BEGIN
     ) ELSE savings || new END;
 END $$;
 
--- Counts the `jobs` of a turn up to the first that lacks tokens or a permit. If the first job of the turn lacks them or
--- costs several tokens, the key saves for it. `is_closed` is whether that job's tenant or queue has no room.
+-- Counts the `jobs` of a turn up to the first that lacks tokens or a permit. `earlier` has the savings from before this claim's
+-- turns. If the first job lacks either, or costs several tokens, the key has a `saving` for it. `is_closed` is whether that
+-- job's tenant or queue has no room.
 CREATE OR REPLACE FUNCTION meshwork.fit_turn(
-    me meshwork.caller, INOUT gating meshwork.gating, g meshwork.gate, lane integer, earlier meshwork.saving[], jobs meshwork.parked_job[],
-    is_closed boolean, OUT count integer
+    me meshwork.caller, g meshwork.gate, lane integer, room bigint, tokens bigint, empty_us bigint, earlier meshwork.saving[],
+    jobs meshwork.parked_job[], is_closed boolean, OUT count integer, OUT saving meshwork.saving
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    room CONSTANT bigint := gating.rooms -> g.label;
-    tokens CONSTANT bigint := gating.tokens -> g.label;
     job meshwork.parked_job;
     spent bigint := 0;
     saved_tokens bigint := 0;
@@ -108,20 +107,18 @@ BEGIN
         total := spent + least(job.cost, g.burst) + saved_tokens;
         fits := (total > tokens OR count + saved_permits >= room) IS NOT TRUE;
         IF count = 0 AND (NOT fits OR tokens IS NOT NULL AND (least(job.cost, g.burst) > 1 OR since_ms IS NOT NULL)) THEN
-            gating.savings := meshwork.add_saving(gating.savings, ROW(
+            saving := ROW(
                 g.name, lane, CASE WHEN NOT is_closed AND (fits OR total > tokens) THEN least(job.cost, g.burst) ELSE 0 END,
                 {WAKE_FALLBACK_MS} + CASE WHEN fits THEN me.steady_ms ELSE least(me.steady_ms + {WAKE_FALLBACK_MS}, CASE WHEN total > tokens
-                    THEN greatest(((gating.empty_us -> g.label)::bigint + total * g.interval_us + 999) / 1000, me.steady_ms + 1)
+                    THEN greatest((empty_us + total * g.interval_us + 999) / 1000, me.steady_ms + 1)
                 END) END,
                 ARRAY[-job.priority::bigint, coalesce(since_ms, me.steady_ms), job.seq], NULL
-            )::meshwork.saving);
+            );
         END IF;
         EXIT WHEN NOT fits;
         count := count + 1;
         spent := spent + job.cost;
     END LOOP;
-    -- If the turn has ended at a costly job, the key has to save for it next, even if no offered job has costs.
-    gating.has_costs := gating.has_costs OR cardinality(jobs) > greatest(count, 1);
 END $$;
 
 -- Returns a backlog's saving, if it has one.

@@ -67,11 +67,11 @@ BEGIN
             RETURN jobs;
         END IF;
     END LOOP;
-    RETURN jobs || array_remove(meshwork.parked_below(b, floors, level, most + (lower_job.id IS NOT NULL)::integer), lower_job);
+    RETURN jobs || (array_remove(meshwork.parked_below(b, floors, level, most + 1), lower_job))[:most];
 END $$;
 
--- Chooses up to `most` of the jobs `ahead` for a turn, and passes over those that the claim could not take. `open` of the
--- `jobs` come first, and the others have a tenant or queue without room. `paused` has all jobs of paused tenants.
+-- Chooses up to `most` of the jobs `ahead` for a turn, and passes over those that the claim could not take. The first `open`
+-- of the `jobs` can be claimed now, and the others have a tenant or queue without room. `paused` has all jobs of paused tenants.
 CREATE OR REPLACE FUNCTION meshwork.choose_turn(
     me meshwork.caller, request jsonb, rooms jsonb, handler text, is_gated boolean, ahead meshwork.parked_job[], most integer,
     OUT jobs meshwork.parked_job[], OUT open integer, OUT paused meshwork.parked_job[]
@@ -92,6 +92,7 @@ BEGIN
             closed := closed || job;
         ELSE
             jobs := jobs || job;
+            EXIT WHEN cardinality(jobs) = most AND me.limit_scopes & {HAS_PAUSES} = 0;
         END IF;
     END LOOP;
     open := cardinality(jobs);
@@ -149,14 +150,17 @@ END $$;
 -- are offered last, so that they can be claimed as soon as it has. Those of a paused tenant leave, or they could fill the
 -- first 256 places until the pause ends.
 --
--- A tenant that gets no job keeps its turn. `earlier` has the savings from before this claim's turns.
-CREATE OR REPLACE FUNCTION meshwork.take_turn(
-    me meshwork.caller, request jsonb, INOUT gating meshwork.gating, b meshwork.backlog, handler text, g meshwork.gate, most integer,
-    earlier meshwork.saving[], OUT offered meshwork.parked_job[], OUT leaving meshwork.parked_job[]
+-- `rounds` has the changes to `key_rounds`. It is null if the first job does not fit, so that its tenant keeps the turn. See
+-- `fit_turn` for `earlier` and `saving`. `is_cut_short` is whether a job after the first does not fit. The parts of `gating` are
+-- passed singly, which avoids a copy of it per backlog.
+CREATE OR REPLACE FUNCTION meshwork.serve_backlog(
+    me meshwork.caller, request jsonb, b meshwork.backlog, handler text, g meshwork.gate, most integer,
+    floors jsonb, key_rounds jsonb, rooms jsonb, tokens bigint, empty_us bigint, earlier meshwork.saving[],
+    OUT offered meshwork.parked_job[], OUT leaving meshwork.parked_job[], OUT rounds jsonb, OUT saving meshwork.saving, OUT is_cut_short boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    turn record := meshwork.next_turn(b, gating.floors, gating.key_rounds);
-    is_whole boolean := me.limit_scopes & {HAS_PAUSES} > 0;
+    turn record := meshwork.next_turn(b, floors, key_rounds);
+    extra integer := CASE WHEN me.limit_scopes & {HAS_PAUSES} > 0 THEN 256 ELSE 0 END;
     ahead meshwork.parked_job[];
     chosen record;
     fit record;
@@ -165,32 +169,32 @@ BEGIN
         RETURN;
     END IF;
     LOOP
-        ahead := meshwork.in_turn(b, gating.floors, turn.level, turn.served, turn.lower_job, most + 256 * is_whole::integer, is_whole);
-        chosen := meshwork.choose_turn(me, request, gating.rooms, handler, g.label IS NOT NULL, ahead, most);
-        EXIT WHEN is_whole OR chosen.open >= most OR cardinality(ahead) < most;
-        is_whole := true;
+        ahead := meshwork.in_turn(b, floors, turn.level, turn.served, turn.lower_job, most + extra, extra = 256);
+        chosen := meshwork.choose_turn(me, request, rooms, handler, g.label IS NOT NULL, ahead, most);
+        EXIT WHEN extra = 256 OR chosen.open >= most OR cardinality(ahead) < most + extra;
+        extra := greatest(16 * extra, 16);
     END LOOP;
     offered := chosen.jobs;
     leaving := chosen.paused;
     IF g.label IS NULL THEN
         leaving := leaving || offered;
         offered := NULL;
-    ELSIF offered <> '{}' AND (g.interval_us IS NOT NULL OR earlier <> '{}') THEN
-        fit := meshwork.fit_turn(me, gating, g, b.lane, earlier, offered, chosen.open = 0);
-        gating := fit.gating;
+    ELSIF offered <> '{}' AND (tokens IS NOT NULL OR earlier <> '{}') THEN
+        fit := meshwork.fit_turn(me, g, b.lane, (rooms -> g.label)::bigint, tokens, empty_us, earlier, offered, chosen.open = 0);
+        saving := fit.saving;
+        is_cut_short := cardinality(offered) > greatest(fit.count, 1);
         offered := offered[:fit.count];
         IF fit.count = 0 THEN
             RETURN;
         END IF;
     END IF;
+    rounds := jsonb_build_object(b.lane || ' lower ' || b.key, turn.lower_turns);
     -- The round does not advance in a turn of a lower priority, or the same tenant might lose its turn in every round.
-    gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || jsonb_build_object(
-        b.lane || ' ' || turn.level || ' ' || b.key, CASE WHEN (turn.lower_job).id IS NULL
-            THEN meshwork.after_turn(turn.round, turn.served, meshwork.weight(request, turn.served))
-            ELSE gating.key_rounds -> (b.lane || ' ' || turn.level || ' ' || b.key)
-        END,
-        b.lane || ' lower ' || b.key, turn.lower_turns
-    ));
+    IF (turn.lower_job).id IS NULL THEN
+        rounds := rounds || jsonb_build_object(
+            b.lane || ' ' || turn.level || ' ' || b.key, meshwork.after_turn(turn.round, turn.served, meshwork.weight(request, turn.served))
+        );
+    END IF;
 END $$;
 
 -- Offers jobs of the backlogs that were found, as many as their keys have room for, and gives them the caller's affinity.
@@ -206,12 +210,14 @@ DECLARE
     b meshwork.backlog;
     g meshwork.gate;
     room integer;
+    begun record;
     step record;
+    noted record;
     offered meshwork.parked_job[];
     leaving meshwork.parked_job[];
 BEGIN
-    SELECT array_agg(k), array_agg(k) FILTER (WHERE m.room > 0) INTO gates, open
-    FROM unnest(gating.served) s LEFT JOIN LATERAL meshwork.gate_in(me.limit_scopes, 0, s.key) k ON true,
+    SELECT array_agg(k ORDER BY s.ordinality), array_agg(k) FILTER (WHERE m.room > 0) INTO gates, open
+    FROM unnest(gating.served) WITH ORDINALITY s LEFT JOIN LATERAL meshwork.gate_in(me.limit_scopes, 0, s.key) k ON true,
         meshwork.measure(k, NULL, gating.pending, me.steady_ms) m;
     IF open IS NOT NULL THEN
         -- Without the lock, two nodes that each finish a job would both offer the same next job.
@@ -221,9 +227,9 @@ BEGIN
         gating := meshwork.raise_floors(me, gating);
     END IF;
     IF gating.has_costs OR gating.savings <> '{}' THEN
-        step := meshwork.begin_turns(me, gating);
-        gating := step.gating;
-        earlier := step.earlier;
+        begun := meshwork.begin_turns(me, gating);
+        gating := begun.gating;
+        earlier := begun.earlier;
     END IF;
     IF me.limit_scopes & ({TENANT_LIMITS} | {QUEUE_LIMITS}) > 0 THEN
         gating := meshwork.estimate_turns(me, gating);
@@ -238,14 +244,22 @@ BEGIN
         END IF;
         room := CASE WHEN g.label IS NULL THEN share ELSE least(room, (request -> 'max')::integer, share) END;
         CONTINUE WHEN room = 0;
-        step := meshwork.take_turn(me, request, gating, b, search.handlers[array_position(search.lanes, b.lane)], g, room, earlier);
-        gating := step.gating;
+        step := meshwork.serve_backlog(
+            me, request, b, search.handlers[array_position(search.lanes, b.lane)], g, room, gating.floors, gating.key_rounds,
+            gating.rooms, (gating.tokens -> g.label)::bigint, (gating.empty_us -> g.label)::bigint, earlier
+        );
+        gating.key_rounds := jsonb_strip_nulls(gating.key_rounds || coalesce(step.rounds, '{}'));
+        IF (step.saving).key IS NOT NULL THEN
+            gating.savings := meshwork.add_saving(gating.savings, step.saving);
+        END IF;
+        -- If the turn has ended at a costly job, the key has to save for it next, even if no offered job has costs.
+        gating.has_costs := gating.has_costs OR step.is_cut_short IS TRUE;
         offered := offered || step.offered;
         leaving := leaving || step.leaving;
         IF search.floors IS NOT NULL THEN
-            step := meshwork.note_unparked(b, step.offered || step.leaving, gating.floors, search.floors);
-            gating.floors := step.of_parked;
-            search.floors := step.of_queued;
+            noted := meshwork.note_unparked(b, step.offered || step.leaving, gating.floors, search.floors);
+            gating.floors := noted.of_parked;
+            search.floors := noted.of_queued;
         END IF;
     END LOOP;
     IF offered <> '{}' THEN
