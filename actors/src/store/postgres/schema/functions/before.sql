@@ -12,7 +12,7 @@ DECLARE
             (3, '{admission, due_level, head, insertion, rival}'),
             (4, '{opened}'),
             (5, '{timer_survey}'),
-            (6, '{parked_job, saving}')
+            (6, '{parked_job, saving, wake_change}')
         ) v(since, names), unnest(v.names) name, pg_type t
         -- Upgrades up to version 5 kept each old type under the second name.
         WHERE t.typnamespace = 'meshwork'::regnamespace AND t.typname IN (name, name || '_before_migration')

@@ -167,6 +167,12 @@ BEGIN
     ) w;
 END $$;
 
+-- The new row of a backlog in `limit_wakes`, if one `is_needed`, and the `seq` of each row that it replaces.
+CREATE TYPE meshwork.wake_change AS (
+    key text COLLATE "C", lane integer, check_ms bigint, full_at integer, wake_ms bigint, saved_tokens bigint, saved_until_ms bigint,
+    saved_for bigint[], kept_for uuid, is_needed boolean, replaced bigint[]
+);
+
 -- Records when the backlogs that a claim has dealt with have to be checked again, and merges their rows.
 --
 -- A backlog is checked by every claim (`check_ms` is 0) if its room can change with any job's state. Finishing,
@@ -185,11 +191,13 @@ DECLARE
     served CONSTANT integer := cardinality(gating.served);
     drawn CONSTANT integer := served + cardinality(gating.drawn);
     grown CONSTANT integer := drawn + cardinality(gating.grown);
-    changes jsonb;
+    changes meshwork.wake_change[];
     -- Not the current time, so that a token which arrived during the claim waits for the rest of its batch.
     now_ms CONSTANT bigint := me.steady_ms;
 BEGIN
-    SELECT jsonb_agg(to_jsonb(b) || jsonb_build_object('replaced', w.seqs)) INTO changes FROM (
+    SELECT array_agg(ROW(
+        b.key, b.lane, b.check_ms, b.full_at, b.wake_ms, b.saved_tokens, b.saved_until_ms, b.saved_for, b.kept_for, b.is_needed, w.seqs
+    )::meshwork.wake_change) INTO changes FROM (
         SELECT b.key, b.lane, b.has_grown, CASE WHEN m.is_full THEN nullif(g.concurrency, 0) END AS full_at,
             CASE WHEN n.pause_end_ms IS NOT NULL THEN n.pause_end_ms
                 WHEN g.label IS NULL OR m.is_full OR n.is_missed THEN 0
@@ -248,20 +256,15 @@ BEGIN
         RETURN;
     END IF;
     -- Only the rows that the previous statement has seen are deleted. A newer row stands for jobs that it has not seen.
-    WITH b AS MATERIALIZED (
-        SELECT * FROM jsonb_to_recordset(changes) b(
-            key text, lane integer, check_ms bigint, full_at integer, wake_ms bigint, saved_tokens bigint, saved_until_ms bigint,
-            saved_for bigint[], kept_for uuid, is_needed boolean, replaced bigint[]
-        )
-    ),
-    old AS (
+    WITH old AS (
         DELETE FROM meshwork.limit_wakes WHERE ctid = ANY (ARRAY(
-            SELECT w.ctid FROM meshwork.limit_wakes w WHERE w.seq = ANY (ARRAY(SELECT unnest(b.replaced) FROM b)) FOR UPDATE SKIP LOCKED
+            SELECT w.ctid FROM meshwork.limit_wakes w WHERE w.seq = ANY (ARRAY(SELECT unnest(b.replaced) FROM unnest(changes) b))
+            FOR UPDATE SKIP LOCKED
         ))
     )
     INSERT INTO meshwork.limit_wakes (key, lane, rules, check_ms, full_at, wake_ms, saved_tokens, saved_until_ms, saved_for, kept_for)
     SELECT b.key, b.lane, me.limits_version, b.check_ms, b.full_at, b.wake_ms, b.saved_tokens, b.saved_until_ms, b.saved_for, b.kept_for
-    FROM b WHERE b.is_needed;
+    FROM unnest(changes) b WHERE b.is_needed;
 END $$;
 
 -- Returns the milliseconds until a claim can get further jobs past a gate, if that is a matter of time.
