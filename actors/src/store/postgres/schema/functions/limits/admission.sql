@@ -368,10 +368,13 @@ CREATE OR REPLACE FUNCTION meshwork.confirm_gates(me meshwork.caller, first_stam
 LANGUAGE plpgsql AS $$
 DECLARE
     stamps int8range := int8range(first_stamp, first_stamp + count, '(]');
-    rooms jsonb := (meshwork.lock_gates(me, meshwork.begin_gating(stamps, NULL), it.passed)).rooms;
+    gating meshwork.gating := meshwork.begin_gating(stamps, NULL);
+    rooms jsonb;
     wrong integer[];
     nth integer;
 BEGIN
+    gating.tokens := NULL;
+    rooms := (meshwork.lock_gates(me, gating, it.passed)).rooms;
     IF NOT EXISTS (SELECT FROM unnest(it.passed, it.needs) g WHERE (rooms -> g.label)::bigint < g.unnest) THEN
         RETURN;
     END IF;

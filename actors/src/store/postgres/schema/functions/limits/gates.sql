@@ -185,8 +185,9 @@ CREATE TYPE meshwork.gating AS (
     rivals text[],
     -- The labels of the gates that held flows have passed.
     resumed text[],
-    -- Maps the labels of locked keys with a rate to the `tokens` that are left, and to the `empty_us` of `measure`.
+    -- Maps the labels of locked keys with a rate to the `tokens` that are left. Null if the caller does not need them.
     tokens jsonb,
+    -- Maps the same labels to the `empty_us` of `measure`, if the claim serves any backlog.
     empty_us jsonb,
     -- The savings of the locked keys, and those that the claim has renewed.
     savings meshwork.saving[],
@@ -252,8 +253,8 @@ BEGIN
         gating.locked || jsonb_object_agg(g.label, true),
         gating.wakes || coalesce(jsonb_object_agg(g.label, m.wake_ms) FILTER (WHERE g.scope > 0), '{}'),
         least(gating.retry_ms, CASE WHEN busy <> '{}' THEN now_ms + 5 END),
-        gating.tokens || coalesce(jsonb_object_agg(g.label, m.tokens) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
-        gating.empty_us || coalesce(jsonb_object_agg(g.label, m.empty_us) FILTER (WHERE g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
+        gating.tokens || coalesce(jsonb_object_agg(g.label, m.tokens) FILTER (WHERE gating.tokens IS NOT NULL AND g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
+        gating.empty_us || coalesce(jsonb_object_agg(g.label, m.empty_us) FILTER (WHERE gating.served <> '{}' AND g.scope = 0 AND m.tokens IS NOT NULL), '{}'),
         gating.savings || CASE WHEN EXISTS (SELECT FROM meshwork.limit_wakes w WHERE w.saved_until_ms > now_ms) THEN meshwork.read_savings(gates, now_ms) END
     INTO gating.rooms, gating.locked, gating.wakes, gating.retry_ms, gating.tokens, gating.empty_us, gating.savings
     FROM unnest(gates) g, meshwork.measure(g, gating.held, gating.pending, now_ms) m;
