@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
+use actix_rt::time::Instant;
 use meshwork_protocol::dispatch::notice::Notice;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::wire::nudge::Nudge;
-use tokio::time::Instant;
 
 use crate::store::sqlite::columns::unsigned;
 use crate::store::sqlite::connection::Connection;
