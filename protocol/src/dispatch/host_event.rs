@@ -39,8 +39,6 @@ pub enum HostEvent {
     Mesh(MeshView),
     /// The store may have jobs for this node, of any handler.
     Nudge(Nudge),
-    /// Like `Nudge`, but another node has reported the jobs.
-    PeerNudge(Nudge),
     /// The store has sent a notification.
     Notice(Notice),
     /// This node has stored a due message for an actor. Contains the message and the node that

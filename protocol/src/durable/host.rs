@@ -30,7 +30,7 @@ use self::actor::{Actor, ActorCall, ActorPhase, CachedActor, Novelty, ReadNeed};
 pub use self::effect::{Effect, Event, HostRequest, Input, Response};
 use super::bounds::{REPEATS_SUSPECTED_FOR, TURNS_MAX};
 use super::cache::Cache;
-use super::intake::{Intake, IntakeEffect, Source};
+use super::intake::{Intake, IntakeEffect};
 use super::outbox::StoreOutbox;
 use super::readers::Readers;
 use super::record::type_of;
@@ -360,10 +360,7 @@ impl Host {
                 let waiting = self.readers.clear();
                 self.resume(&waiting);
             }
-            HostEvent::Nudge(nudge) => self.intake.nudged(self.now, nudge, Source::Own, &self.mesh),
-            HostEvent::PeerNudge(nudge) => {
-                self.intake.nudged(self.now, nudge, Source::Peer, &self.mesh)
-            }
+            HostEvent::Nudge(nudge) => self.intake.nudged(self.now, nudge, &self.mesh),
             HostEvent::Notice(Notice::Message { handler, actor }) => {
                 if self.config.types.get(&handler).is_some_and(|it| **it == *type_of(&actor.key)) {
                     self.wake(&actor);

@@ -18,7 +18,7 @@ use crate::fair::{ClaimFilter, StoredWeights, TenantOptionsMap};
 use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
 use crate::job::queue::HandlerQueue;
-use crate::store::jobs::affinity::{Claimed, ReservedRange, Route, Routed};
+use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::jobs::claims::is_heavy;
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
@@ -30,13 +30,6 @@ const IDLE_CLAIM_PAUSE: Duration = Duration::from_millis(50);
 
 /// For this long after a claim request has found messages, `IDLE_CLAIM_PAUSE` does not apply.
 const BUSY_CLAIMS_FOR: Duration = Duration::from_secs(1);
-
-/// Where the reason for a claim comes from. A claim with both kinds of reason counts as `Own`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
-    Peer,
-    Own,
-}
 
 /// An effect of the intake, other than a claim.
 #[derive(Debug)]
@@ -54,9 +47,7 @@ pub(super) struct Intake {
     pub(super) stored_weights: StoredWeights,
     claim_loop: ClaimLoop,
     /// The claim in flight. Its `need` is its size.
-    claim: Option<(SentClaim, Source)>,
-    /// The source of the nudges since the last claim request.
-    nudged_by: Option<Source>,
+    claim: Option<SentClaim>,
     /// The kinds of message that the last claim request excluded because the node had no capacity
     /// for their turns.
     skipped: Option<ClaimFilter>,
@@ -86,7 +77,6 @@ impl Intake {
             stored_weights: StoredWeights::default(),
             claim_loop: ClaimLoop::new(node, polling, wait),
             claim: None,
-            nudged_by: None,
             skipped: None,
             nudged: IndexMap::new(),
             busy_until: Instant::ZERO,
@@ -102,8 +92,7 @@ impl Intake {
     }
 
     /// Handles a nudge, which may be about a message or an ordinary job.
-    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, source: Source, mesh: &MeshView) {
-        self.nudged_by = self.nudged_by.max(nudge.due_in.is_zero().then_some(source));
+    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, mesh: &MeshView) {
         match nudge {
             Nudge::WAKE => self.claim_loop.poller.nudged(now, nudge, &mesh.roles),
             Nudge { due_in: Duration::ZERO, .. } => _ = self.claim_loop.poller.changed(None),
@@ -166,10 +155,7 @@ impl Intake {
         let skips_lanes = !except.handlers.is_empty();
         self.claim_loop.constrain(now, (&mesh.router, &mesh.roles), &mut except, max, skips_lanes);
         let has_exclusions = self.skipped.is_some();
-        let has_own_reason =
-            cause.priority.is_some() || self.claim_loop.poller.is_polling_quickly(&mesh.roles);
-        let source = self.nudged_by.take().filter(|_| !has_own_reason).unwrap_or(Source::Own);
-        self.claim = Some((SentClaim { trigger: cause, need: max, has_exclusions }, source));
+        self.claim = Some(SentClaim { trigger: cause, need: max, has_exclusions });
         self.claim_loop.poller.begin_claim();
         Some(ClaimDue { owner: owner.clone(), max, start: 0, except: Arc::new(except) })
     }
@@ -181,9 +167,7 @@ impl Intake {
         response: Option<Claimed>,
         mesh: &MeshView,
     ) -> Vec<ClaimedJob> {
-        let Some(((sent, source), Claimed { jobs, left, rivals })) =
-            self.claim.take().zip(response)
-        else {
+        let Some((sent, Claimed { jobs, left, rivals })) = self.claim.take().zip(response) else {
             self.claim_loop.poller.failed(now);
             return Vec::new();
         };
@@ -198,12 +182,6 @@ impl Intake {
             since < IDLE_CLAIM_PAUSE
                 && left.iter().any(|it| it.node == *node && it.due_for >= since)
         });
-        // The owner of a new message has usually been notified of it. If a nudge led to nudges about
-        // such messages, a steady stream of them would keep all nodes claiming.
-        let is_overdue =
-            |it: &&ReservedRange| source == Source::Own || it.due_for >= IDLE_CLAIM_PAUSE;
-        let unaware: Vec<NodeId> =
-            left.iter().filter(is_overdue).map(|it| it.node.clone()).collect();
         let fill =
             if jobs.len() < sent.need && !is_heavy(&jobs) { Fill::Short } else { Fill::Full };
         // Do not reroute reserved messages away from a busy node, because rerouting would also move
@@ -215,9 +193,7 @@ impl Intake {
         if is_empty && self.claim_loop.poller.check_after_claim(now) {
             self.effects.push(IntakeEffect::ReadNextDue);
         }
-        owners.retain(|node, _| {
-            unaware.contains(node) && *self.nudged.entry(node.clone()).or_insert(now) == now
-        });
+        owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);
         self.effects.extend(route.map(IntakeEffect::Route));
         let is_job = |lane: &HandlerQueue| {
@@ -257,44 +233,5 @@ impl Intake {
             self.claim_loop.poller.poll_timeout(&mesh.roles),
         ];
         deadlines.into_iter().flatten().min()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::id::{Generation, Tenant};
-    use crate::job::handlers::HandlerSet;
-    use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
-    use crate::routing::peers::Peers;
-    use crate::routing::router::Router;
-
-    /// Returns whether a claim after `nudges` nudges the owner of a message that is `due_for` old.
-    fn nudges_the_owner(nudges: &[Source], due_for: Duration) -> bool {
-        let [me, other] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
-        let here = HandlerSet::new([HandlerName::new("message").unwrap()]).unwrap();
-        let peers = Peers::new(me.clone(), here.clone(), [(other.clone(), here.clone())]);
-        let router = Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), Arc::new(peers)));
-        let mesh = MeshView { router, ..MeshView::alone(&me, &here) };
-        let timing = (PollConfig::default(), Duration::from_secs(1));
-        let mut intake = Intake::new(&me, BTreeSet::new(), Arc::default(), timing);
-        let (now, owner) = (Instant::ZERO, Owner { node: me, generation: Generation(1) });
-        nudges.iter().for_each(|source| intake.nudged(now, Nudge::now(0), *source, &mesh));
-        intake.poll(now, (&owner, &mesh), 8, ClaimFilter::default).expect("a claim is due");
-        let tenant = Tenant::default_tenant();
-        let left = vec![ReservedRange { node: other.clone(), priority: 0, tenant, due_for }];
-        intake.claimed(now, Some(Claimed { left, ..Claimed::default() }), &mesh);
-        intake.effects.iter().any(|it| matches!(it, IntakeEffect::Nudge(node, _) if *node == other))
-    }
-
-    #[test]
-    fn claim_that_only_peers_asked_for_passes_on_only_overdue_messages() {
-        use Source::{Own, Peer};
-        let fresh = IDLE_CLAIM_PAUSE / 2;
-        assert!(!nudges_the_owner(&[Peer, Peer], fresh));
-        assert!(nudges_the_owner(&[Peer], IDLE_CLAIM_PAUSE));
-        for nudges in [&[][..], &[Own], &[Own, Peer], &[Peer, Own]] {
-            assert!(nudges_the_owner(nudges, fresh), "{nudges:?}");
-        }
     }
 }

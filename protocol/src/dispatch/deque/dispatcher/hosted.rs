@@ -53,9 +53,7 @@ impl Dispatcher {
         };
         match input {
             _ if !self.has_hosted() => {}
-            Input::Nudged(nudge) => {
-                self.effects.push_back(Effect::Host(HostEvent::PeerNudge(*nudge)))
-            }
+            Input::Nudged(nudge) => self.nudge_host(*nudge),
             Input::Notice(Notice::Mail { .. }) => {}
             Input::Notice(Notice::For(node, _)) if *node != self.owner.node => {}
             Input::Notice(notice) => {
