@@ -34,11 +34,15 @@ fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
         demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the demo runs");
     let mut lines =
         BufReader::new(demo.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    let address =
-        lines.find_map(|line| Some(line.split_once("http://")?.1.split_once('/')?.0.to_owned()));
+    let url = lines.find_map(|line| Some(line.split_once("http://")?.1.to_owned()));
+    let (address, token) =
+        url.as_deref().and_then(|it| it.split_once("/#token=")).unwrap_or_default();
     let get = |path: &str| {
-        let mut stream = TcpStream::connect(address.as_deref().unwrap_or_default())?;
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
+        let mut stream = TcpStream::connect(address)?;
+        write!(
+            stream,
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n"
+        )?;
         io::copy(&mut stream, &mut io::sink())
     };
     // The readers and the scraper stop when the demo exits.
