@@ -1,8 +1,8 @@
 //! Cooperative scheduling that keeps one busy actor, or a large set of futures, from starving its
 //! thread.
 //!
-//! actix processes a mailbox until it is empty, and a set of futures polls every future that is
-//! ready. As long as there is work, nothing else on the thread runs, not even timers and sockets.
+//! actix yields only after 256 messages, however long they take, and the runtime may poll the actor
+//! many more times before it checks timers and sockets. A set of futures polls every ready future.
 //! The types here work in time slices instead. Each slice has a [`Budget`] of steps and time. When
 //! the budget is spent, the task yields to the runtime and continues in its next slice.
 //!
