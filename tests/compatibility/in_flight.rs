@@ -159,7 +159,14 @@ impl Resumed {
     async fn find(&self, narrow: impl FnOnce(&mut JobQuery)) -> Vec<FoundJob> {
         let mut query = JobQuery::default();
         narrow(&mut query);
-        self.mesh.search(&query, None, 200).await.unwrap().jobs
+        // On a busy machine, a search runs out of time and returns a part of the jobs.
+        let mut page = self.mesh.search(&query, None, 200).await.unwrap();
+        let mut jobs = page.jobs;
+        while page.next.is_some() {
+            page = self.mesh.search(&query, page.next, 200).await.unwrap();
+            jobs.append(&mut page.jobs);
+        }
+        jobs
     }
 
     /// Returns the flow of one case. Both kinds of flow have the same output, so one type of ticket
@@ -179,15 +186,14 @@ impl Resumed {
 
     /// Waits until the job has finished or halted, and returns its result or its error.
     async fn end(&self, flow: &Ticket<Flow>) -> String {
-        let read =
-            async || self.find(|_| ()).await.into_iter().find(|it| it.id == flow.id()).unwrap();
+        let read = async || self.mesh.job_details(flow.id()).await.unwrap().unwrap().summary;
         eventually(&format!("{} has finished or halted", flow.id()), async || {
             let job = read().await;
-            job.halted || job.state.is_final()
+            job.is_halted() || job.state.is_final()
         })
         .await;
         let job = read().await;
-        if job.halted {
+        if job.is_halted() {
             return format!("halted: {}", job.error.unwrap());
         }
         match self.mesh.outcome(flow).await.unwrap() {
