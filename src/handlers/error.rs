@@ -55,6 +55,8 @@ enum Again {
     Snooze(Duration),
     /// Like a snooze, but the error is recorded.
     NotStarted(Duration),
+    /// At once and without using an attempt, unless the job runs only once.
+    Aborted,
     /// Like `Backoff`, for the final outcome of another job. A flow would only replay that outcome, so
     /// there the error is permanent.
     UnlessFlow,
@@ -111,6 +113,11 @@ impl JobError {
         Self::new(error, Again::NotStarted(delay))
     }
 
+    /// Creates the error of a handler that has stopped in mid-work for its node's shutdown.
+    pub(crate) fn aborted(error: String) -> Self {
+        Self::new(error, Again::Aborted)
+    }
+
     /// Creates an error that fails the job permanently, even if it has attempts left.
     pub fn permanent(error: impl Into<Self>) -> Self {
         Self::new(error.into().error, Again::Never)
@@ -164,6 +171,7 @@ impl JobError {
         match self.again {
             Again::After(delay) | Again::Snooze(delay) | Again::NotStarted(delay) => Some(delay),
             Again::At(time) => Some(time.duration_since(SystemTime::now()).unwrap_or_default()),
+            Again::Aborted => Some(Duration::ZERO),
             Again::Backoff | Again::UnlessFlow | Again::Never => None,
         }
     }
@@ -175,7 +183,7 @@ impl JobError {
                 FailureKind::Retry
             }
             Again::Snooze(_) => FailureKind::Snoozed,
-            Again::NotStarted(_) => FailureKind::NotStarted,
+            Again::NotStarted(_) | Again::Aborted => FailureKind::NotStarted,
             Again::Never => FailureKind::Permanent,
         };
         let delay_ms = self.delay().map(|delay| micros(delay).div_ceil(1_000));
@@ -203,6 +211,7 @@ impl JobError {
             }
             AttemptEnd::Snoozed { reason, delay, .. } => Self::snooze(*delay, reason),
             AttemptEnd::NotStarted { error, delay, .. } => Self::not_started(*delay, error.clone()),
+            AttemptEnd::Aborted(error) => Self::aborted(error.clone()),
             AttemptEnd::Continued => Self::snooze(Duration::ZERO, CONTINUING),
             AttemptEnd::Permanent(error)
             | AttemptEnd::Halted(error)
@@ -221,6 +230,7 @@ impl JobError {
             Again::NotStarted(delay) => {
                 AttemptEnd::NotStarted { error: self.error, delay, kind: None }
             }
+            Again::Aborted => AttemptEnd::Aborted(self.error),
             Again::Never => AttemptEnd::Permanent(self.error),
             _ => AttemptEnd::Retry { after: self.delay(), error: self.error },
         }

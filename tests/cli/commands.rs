@@ -39,6 +39,14 @@ pub(crate) fn ended(shell: &ShellDir, id: &str) -> Value {
     serde_json::from_str(&shell.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
 }
 
+/// The two ways to allow a job only one run.
+pub(crate) const RUNS_ONCE: [&str; 2] = ["--max-attempts 1", "--at-most-once"];
+
+pub(crate) fn assert_interrupted_by_shutdown(job: &Value) {
+    assert_eq!(job["outcome"], "interrupted", "{job}");
+    assert!(job["error"].to_string().contains("stopped because its node shut down"), "{job}");
+}
+
 /// A shell command that succeeds once the process whose id is in the file `pid` has exited. It
 /// checks both `/proc` and `ps`, because a system may lack either.
 pub(crate) const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/status \
@@ -106,7 +114,7 @@ fn drain_timeout_terminates_a_command_and_requeues_its_job() {
     let text = "#!/bin/sh\n[ -e clean ] && exec echo $JOB_ATTEMPT\n\
                 trap 'sleep 0.3; touch clean; exit 0' TERM\nsleep 100 & echo $! >pid\nwait";
     let script = Script::new(text, "--drain 100ms --cancel-grace 1m");
-    let id = script.enqueue("--max-attempts 1");
+    let id = script.enqueue("--max-attempts 2");
     script.shell.until("test -s pid");
     script.node.terminate();
     script.shell.until("grep 'left the mesh: unfinished jobs were aborted' log");
@@ -116,6 +124,17 @@ fn drain_timeout_terminates_a_command_and_requeues_its_job() {
     let job = script.ended(&id);
     assert_eq!(job["result"], 1);
     assert!(job["errors"].to_string().contains("stopped because its node shut down"), "{job}");
+}
+
+#[test]
+fn drain_timeout_interrupts_a_command_that_may_run_only_once() {
+    for flag in RUNS_ONCE {
+        let script = Script::new("#!/bin/sh\necho $$ >pid\nexec sleep 100", "--drain 100ms");
+        let id = script.enqueue(flag);
+        script.shell.until("test -s pid");
+        script.node.terminate();
+        assert_interrupted_by_shutdown(&script.ended(&id));
+    }
 }
 
 #[test]

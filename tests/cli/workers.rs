@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use meshwork_test_support::cli::shell_dir::{Node, ShellDir};
 
-use crate::commands::{GONE, ended};
+use crate::commands::{GONE, RUNS_ONCE, assert_interrupted_by_shutdown, ended};
 
 const EXAMPLE: &str = include_str!("../../examples/worker.py");
 const REPORT_PID: &str = "send(result=os.getpid())";
@@ -385,7 +385,7 @@ fn drain_limit_terminates_a_busy_worker_and_requeues_its_job() {
     let mut python = Python::new("--drain 100ms --cancel-grace 10m");
     let code = "signal.signal(signal.SIGTERM, lambda *_: Path('clean').touch())\n\
                 begin()\nwait_for('clean')\nsend(result=job['attempt'])";
-    let id = python.begin(code, "--max-attempts 1");
+    let id = python.begin(code, "--max-attempts 2");
     python.node.terminate();
     assert!(python.node.wait().success());
     python.shell.run(0, "test -e clean && grep 'unfinished jobs were aborted' log");
@@ -393,6 +393,17 @@ fn drain_limit_terminates_a_busy_worker_and_requeues_its_job() {
     let job = python.ended(&id);
     assert_eq!(job["result"], 1);
     assert!(job["errors"].to_string().contains("stopped because its node shut down"), "{job}");
+}
+
+#[test]
+fn drain_limit_interrupts_a_busy_worker_whose_job_may_run_only_once() {
+    for flag in RUNS_ONCE {
+        let mut python = Python::new("--drain 100ms");
+        let id = python.begin("begin()\nwait_for('never')", flag);
+        python.node.terminate();
+        assert!(python.node.wait().success());
+        assert_interrupted_by_shutdown(&python.ended(&id));
+    }
 }
 
 #[test]

@@ -774,7 +774,7 @@ impl Executor {
             self.effects.push_back(Effect::Continued { job: held.job.clone(), ran });
         }
         let spec = &held.job.spec;
-        let is_unfit = matches!(end, Some(AttemptEnd::NotStarted { .. }));
+        let is_unfit = matches!(end, Some(AttemptEnd::NotStarted { .. } | AttemptEnd::Aborted(_)));
         let is_recorded = matches!(
             end,
             Some(AttemptEnd::Recorded(_) | AttemptEnd::Led { .. } | AttemptEnd::Continued)

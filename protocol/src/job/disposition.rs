@@ -41,6 +41,10 @@ impl RetryPolicy {
             AttemptEnd::Panicked { message, after } => (FatalMistake::panic(&message), after),
             AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
+            AttemptEnd::Aborted(error) => {
+                let error = truncate_error(error);
+                return Disposition::GivenUp { delay: Duration::ZERO, error, kind: None };
+            }
             AttemptEnd::Halted(error) => {
                 return Disposition::GivenUp {
                     delay: Halted::DELAY,

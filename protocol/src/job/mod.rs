@@ -140,7 +140,8 @@ impl JobSpec {
         !self.runs_once() && unique.is_none() && expires.is_none() && after.is_none()
     }
 
-    /// Decides what happens to the job if its node's lease expires while the handler is running.
+    /// Decides what happens to the job if its node aborts the running handler, as when its lease
+    /// expires.
     ///
     /// Normally the job is requeued after `delay`, and the attempt does not count. A job that
     /// [runs once](Self::runs_once) ends as interrupted. `error` is recorded in both cases.
@@ -400,7 +401,11 @@ impl ClaimedJob {
     /// has one, and otherwise `of_handler`.
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
+        let is_aborted = matches!(end, AttemptEnd::Aborted(_));
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
+            Disposition::GivenUp { delay, error, .. } if is_aborted => {
+                self.spec.cut_off(error, delay)
+            }
             Disposition::GivenUp { delay, error, .. }
                 if delay != Halted::DELAY
                     && self.spec.terms.at_most_once
@@ -533,6 +538,8 @@ pub enum AttemptEnd {
     },
     /// The job was cancelled, and the handler was dropped because it did not return by itself.
     Cancelled,
+    /// The handler had begun, and stopped its work because the node is shutting down.
+    Aborted(String),
     /// A flow hit a mistake in its code or input, rather than a business failure, and waits for an
     /// operator.
     Halted(String),

@@ -75,11 +75,9 @@ pub(super) async fn attempt(
         CommandEnd::TimedOut => {
             Err(JobError::retry(with_stderr(job::timed_out(limit), &complaint)))
         }
-        // Run the job again whatever the exit status, because a script may exit with 0 on SIGTERM
-        // although its work is unfinished.
-        CommandEnd::Drained => {
-            Err(JobError::not_started(Duration::ZERO, with_stderr(drain::stopped(), &complaint)))
-        }
+        // Ignore the exit status, because a script may exit with 0 on SIGTERM although its work is
+        // unfinished.
+        CommandEnd::Drained => Err(JobError::aborted(with_stderr(drain::stopped(), &complaint))),
     }
 }
 

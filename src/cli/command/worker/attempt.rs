@@ -47,7 +47,7 @@ pub(super) async fn run(
             biased;
             () = &mut drained => {
                 worker.terminate().await;
-                return Err(not_started(drain::stopped()));
+                return Err(JobError::aborted(drain::stopped()));
             }
             () = sleep(limit) => JobError::retry(job::timed_out(limit)),
             end = final_reply(&mut worker, &id, &cx) => match end {
