@@ -138,42 +138,48 @@ impl Grouper {
     }
 }
 
-/// Returns `true` if `word` names the kind of a failure, and not its object. `previous` is the word
-/// before it, and `rest` the text after it.
+/// Returns `true` if `word` names the kind of a failure, and not its object. `before` and `rest` are
+/// the text around it.
 ///
 /// A doubtful word counts as a code, because an action on two merged groups changes jobs that were
 /// not meant, while a split group only takes a second action.
-fn is_code(previous: &str, word: &str, rest: &str) -> bool {
+fn is_code(before: &str, word: &str, rest: &str) -> bool {
     let next = |is_wanted: fn(char) -> bool, separators: &[char]| {
         rest.strip_prefix(separators).is_some_and(|it| it.starts_with(is_wanted))
     };
     // Addresses, dates and decimals consist of several words.
-    if word.len() > CODE_BYTES_MAX || next(|c| c.is_ascii_digit(), &['.', ':', '-']) {
+    let (joints, is_digit) = (['.', ':', '-'], |c: char| c.is_ascii_digit());
+    let follows_number = before.strip_suffix(joints).is_some_and(|it| it.ends_with(is_digit));
+    if word.len() > CODE_BYTES_MAX || follows_number || next(is_digit, &joints) {
         return false;
     }
-    let is_status_line =
-        matches!(word.parse(), Ok(400..600_u32)) && next(char::is_uppercase, &[' ']);
-    let previous = previous.to_ascii_lowercase();
-    is_status_line || CODE_LEADS.iter().any(|lead| previous.ends_with(lead))
+    let is_http_status = match word.parse::<u32>() {
+        _ if word.len() != 3 => false,
+        // Clients word these in too many ways to require any context.
+        Ok(400..=431 | 451 | 500..=511) => true,
+        // Any other needs a reason phrase, so that fewer ids and durations split a group.
+        Ok(400..600) => next(char::is_uppercase, &[' ']),
+        _ => false,
+    };
+    let mut words = before.rsplit(|c: char| !c.is_alphanumeric());
+    let previous = words.find(|it| !it.is_empty()).unwrap_or_default().to_ascii_lowercase();
+    is_http_status || CODE_LEADS.iter().any(|lead| previous.ends_with(lead))
 }
 
 /// Masks each word of an error that has a digit and is not a code.
 fn outline(error: &str) -> String {
-    let (mut outline, mut previous, mut rest) = (String::new(), "", error);
+    let (mut outline, mut at) = (String::new(), 0);
     for piece in error.split_inclusive(|c: char| !c.is_alphanumeric()) {
         let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
         if word.contains(|c: char| c.is_ascii_digit())
-            && !is_code(previous, word, &rest[word.len()..])
+            && !is_code(&error[..at], word, &error[at + word.len()..])
         {
             outline.push(MASK);
             outline.push_str(&piece[word.len()..]);
         } else {
             outline.push_str(piece);
         }
-        rest = &rest[piece.len()..];
-        if !word.is_empty() {
-            previous = word;
-        }
+        at += piece.len();
     }
     outline
 }
@@ -206,7 +212,10 @@ mod tests {
     #[test]
     fn codes_are_not_masked() {
         for (error, expected) in [
-            ("order 404: status 503", "order #: status 503"),
+            ("order 440: status 503", "order #: status 503"),
+            ("at 12:00:01.404, after 1.503 s", "at #:#:#.#, after #.# s"),
+            ("invoice 00404", "invoice #"),
+            ("got 529 Overloaded", "got 529 Overloaded"),
             (r#"{"statusCode": 429, "id": 7}"#, r#"{"statusCode": 429, "id": #}"#),
             ("HTTP/1.1 502 Bad Gateway", "HTTP/#.# 502 Bad Gateway"),
             ("disk 2 is full (os error 28)", "disk # is full (os error 28)"),
@@ -214,6 +223,24 @@ mod tests {
             ("error: 10.0.0.1 refused code 8f3a9c01", "error: #.#.#.# refused code #"),
         ] {
             assert_eq!(outline(error), expected);
+        }
+    }
+
+    #[test]
+    fn http_statuses_stay_apart_in_any_wording() {
+        for wording in [
+            "Server responded with N",
+            "request failed with N.",
+            "HTTP/2 N",
+            "expected 200, got N",
+            "GET /v1/users/7: N",
+            "upstream answered (N)",
+            "N",
+        ] {
+            for status in ["404", "429", "503"] {
+                let error = wording.replace('N', status);
+                assert!(outline(&error).contains(status), "{error}");
+            }
         }
     }
 }
