@@ -27,13 +27,9 @@ const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
 /// A node or a queue counts as failing if at least this fraction of its attempts fail.
 const FAILING_SHARE: f64 = 0.9;
 
-/// The lowest rate of failures per second at which a node counts as failing, about five per minute.
-/// A lower rate could be caused by a single bad job.
-const FAILING_PER_S_MIN: f64 = 0.08;
-
-/// The number of failures per minute needed for a queue to count as failing. With the default
-/// retries, a lower count could be caused by just three bad jobs in a quiet queue.
-const QUEUE_FAILURES_MIN: u64 = 20;
+/// The number of failures per minute needed for a node or a queue to count as failing. With the
+/// default retries, a lower count could be caused by just three bad jobs.
+const FAILURES_MIN: u64 = 20;
 
 /// A store is slow if a small read takes this long.
 const ROUND_TRIP_SLOW_MS: f64 = 1_000.0;
@@ -318,7 +314,7 @@ pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> 
     }
     let item = |QueueOverview { queue, jobs, .. }: &QueueOverview| {
         let &(failed, is_everywhere) = failures.get(queue)?;
-        (is_everywhere && failed >= QUEUE_FAILURES_MIN).then(|| {
+        (is_everywhere && failed >= FAILURES_MIN).then(|| {
             let message = format!(
                 "In queue {queue}, {}% of the attempts fail ({} in the last minute).",
                 percent(jobs.failed_per_s, jobs.succeeded_per_s),
@@ -332,22 +328,43 @@ pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> 
     queues.iter().filter_map(item).collect()
 }
 
-/// Reports the nodes that are unreachable, and those that fail while the others mostly succeed.
-pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention> {
-    // Several nodes may have the same fault, so compare each only with the healthy nodes.
-    let fails_all = |it: &NodeOverview| {
-        it.failed_per_s >= FAILING_PER_S_MIN && mostly_fails(it.failed_per_s, it.succeeded_per_s)
+/// Describes how `node` fails nearly every attempt, if other nodes mostly succeed in the queues
+/// where it fails.
+fn failing_alone(node: &NodeId, reports: &[NodeStatus]) -> Option<String> {
+    let failures = |it: &NodeStatus| it.queues.iter().map(|rates| rates.failed).sum::<u64>();
+    let fails_all = |it: &NodeStatus| {
+        failures(it) >= FAILURES_MIN && mostly_fails(it.failed_per_s, it.succeeded_per_s)
     };
-    let healthy = nodes.iter().filter(|it| !fails_all(it));
-    let (good, bad) = healthy
+    let own = reports.iter().find(|it| it.node == *node).filter(|it| fails_all(it))?;
+    let mut failing: Vec<_> = own.queues.iter().collect();
+    failing.retain(|it| it.failed > 0 && mostly_fails(it.failed_per_s, it.succeeded_per_s));
+    // Several nodes may have the same fault, so compare each only with the healthy nodes.
+    let (good, bad) = (reports.iter().filter(|it| !fails_all(it)))
+        .flat_map(|it| &it.queues)
+        .filter(|rates| failing.iter().any(|it| it.queue == rates.queue))
         .fold((0.0, 0.0), |(good, bad), it| (good + it.succeeded_per_s, bad + it.failed_per_s));
-    let others_succeed = good > 0.0 && good >= bad;
+    (good > 0.0 && good >= bad).then(|| {
+        format!(
+            "Node {node} fails {}% of its attempts ({} in the last minute), while other nodes fail \
+             {}% in the same queues.",
+            percent(own.failed_per_s, own.succeeded_per_s),
+            number(failures(own), false),
+            percent(bad, good),
+        )
+    })
+}
+
+/// Reports the nodes that are unreachable, and those that fail while the others mostly succeed.
+pub(super) fn of_nodes(
+    nodes: &[NodeOverview],
+    reports: &[NodeStatus],
+) -> impl Iterator<Item = Attention> {
     nodes.iter().filter_map(move |it| {
         let node = &it.node;
         let error = it.last_error.as_deref().and_then(|error| error.lines().next());
         let failing = |urgency, message, error: Option<&str>| {
             let item = Attention::new(AttentionKind::FailingNode, urgency, message)
-                .with_hint("Repair the node, or drain it");
+                .with_hint("If other nodes can run the same jobs, repair this node or drain it");
             match error {
                 Some(error) => item.with_last_error(error),
                 None => item,
@@ -357,13 +374,7 @@ pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention
             let message = format!("Node {node} is not responding.");
             Attention::new(AttentionKind::UnreachableNode, Urgency::Warning, message)
                 .with_remedy("Other nodes take over its jobs once its lease has expired")
-        } else if fails_all(it) && others_succeed {
-            let message = format!(
-                "Node {node} fails {}% of its attempts ({} per minute), while other nodes fail {}%.",
-                percent(it.failed_per_s, it.succeeded_per_s),
-                number((it.failed_per_s * 60.0).round() as u64, false),
-                percent(bad, good),
-            );
+        } else if let Some(message) = failing_alone(node, reports) {
             failing(Urgency::Critical, message, error)
         } else if it.quarantined.is_empty() {
             return None;

@@ -221,7 +221,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     let mut items =
         attention::of_store(&store, counted_ms.map(|ms| facts.now_ms.saturating_sub(ms)));
     items.extend(attention::no_nodes(&nodes, &totals).filter(|_| facts.nodes.is_some()));
-    items.extend(attention::of_nodes(&nodes));
+    items.extend(attention::of_nodes(&nodes, reports));
     items.extend(attention::failing_queues(&queues, reports));
     items.extend(facts.is_restored.then(attention::restored));
     items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));

@@ -299,8 +299,8 @@ fn node_is_reported_as_failing_only_if_other_nodes_mostly_succeed() {
     };
     let failing = |name| {
         critical(&format!(
-            "Node {name} fails 95% of its attempts (114 per minute), while other nodes fail 10%. \
-             Its last error: mail: disk full"
+            "Node {name} fails 95% of its attempts (114 in the last minute), while other nodes fail \
+             10% in the same queues. Its last error: mail: disk full"
         ))
     };
     let three = facts(vec![node("a", 0.9, 0.1), bad("b"), bad("c")], 0);
@@ -317,12 +317,19 @@ fn node_is_reported_as_failing_only_if_other_nodes_mostly_succeed() {
             "In queue mail, 95% of the attempts fail ({n} in the last minute)."
         ))]
     };
+    let mut in_other_queue = node("a", 1.0, 0.0);
+    in_other_queue.queues[0].queue = "reports".parse().unwrap();
+    let mut in_both_queues = bad("b");
+    in_both_queues.queues.push(in_other_queue.queues[0].clone());
     for (nodes, expected) in [
         (vec![bad("b")], queue(114)),
         (vec![bad("a"), bad("b")], queue(228)),
         (vec![node("a", 0.0, 0.0), bad("b")], queue(114)),
         (vec![node("a", 0.3, 0.7), bad("b")], vec![]),
-        (vec![node("a", 1.0, 0.0), node("b", 0.0, 0.05)], vec![]),
+        // One job that is retried with the default backoff fails seven times in its first minute.
+        (vec![node("a", 1.0, 0.0), node("b", 0.0, 7.0 / 60.0)], vec![]),
+        (vec![in_other_queue.clone(), bad("b")], queue(114)),
+        (vec![in_other_queue, in_both_queues], queue(114)),
         (vec![node("a", 0.0, 0.25)], vec![]),
     ] {
         assert_eq!(messages(&facts(nodes, 0)), expected);
