@@ -49,6 +49,19 @@ async fn retrying_step_shows_its_numbered_tries_and_the_next_one() {
     tab.shows("[data-kind=stuck_job]", "has failed 5 of its 9 attempts").await;
     let alert = "$('[data-kind=stuck_job]').matches('.critical') || /cancel/i.test(text('[data-kind=stuck_job]'))";
     assert_eq!(tab.value(alert).await, false);
+
+    // The step's last try fails the flow, whose own attempts are counted apart.
+    tab.go(&format!("jobs/{}", flow.id())).await;
+    for next in 6..=9 {
+        tab.shows("#stop", &format!("Its attempt {next} is due in")).await;
+        tab.press("#run-now").await;
+        tab.confirm("Run order").await;
+    }
+    tab.shows("#timeline", "Attempt 1 of the flow failed").await;
+    tab.shows("#attempts", "1 of the flow").await;
+    tab.shows("#details", "1 of 5 (the flow itself)").await;
+    let last = tab.value("all('#steps [data-kind=attempt]').at(-1).dataset.name");
+    assert_eq!(last.await, "flow #1");
     tab.close().await;
 }
 

@@ -268,8 +268,13 @@ impl Recording<'_> {
     fn attempt(&self, failure: &AttemptError) -> Bar {
         let AttemptError { at_ms, attempt, node, error } = failure;
         let started = self.attempts.iter().find(|it| it.ended_ms == Some(*at_ms));
-        let name = StepBackoff::failed_try(error)
-            .map_or_else(|| format!("#{attempt}"), |it| format!("{} #{}", it.step, it.attempt));
+        let has_tries = self.errors.iter().any(|it| StepBackoff::failed_try(&it.error).is_some());
+        let name = match StepBackoff::failed_try(error) {
+            Some(tried) => format!("{} #{}", tried.step, tried.attempt),
+            // A bare number would seem to continue the count of a step's tries.
+            None if has_tries => format!("flow #{attempt}"),
+            None => format!("#{attempt}"),
+        };
         Bar {
             start_ms: started.and_then(|it| it.started_ms).unwrap_or(*at_ms),
             subject: Some(node.to_string()),

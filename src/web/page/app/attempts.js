@@ -23,12 +23,18 @@ function logText(log) {
   }).join("\n");
 }
 
+/**
+ * The words after the number of a flow's own attempt, which would otherwise seem to continue the count of a step's.
+ * @param {JobDetail["timeline"]} timeline
+ */
+export const ofFlow = (timeline) => (timeline.some((event) => event.step) ? " of the flow" : "");
+
 /** @param {JobDetail} job */
 export function attempts({ started_attempts: all, accepted_ms, timeline }) {
   const rows = all.map((it, at) => {
     const from = at > 0 ? all[at - 1].ended_ms : it.attempt <= 1 ? accepted_ms : null;
     const tried = timeline.find((event) => event.step && event.at_ms === it.ended_ms);
-    return { ...it, at, name: tried ? `${tried.attempt} of step ${tried.step}` : it.attempt, waited: from && it.started_ms && Math.max(0, it.started_ms - from) };
+    return { ...it, at, name: tried ? `${tried.attempt} of step ${tried.step}` : `${it.attempt}${ofFlow(timeline)}`, waited: from && it.started_ms && Math.max(0, it.started_ms - from) };
   });
   return rows.length > 0 && h(Card, { id: "attempts", title: "Attempts" },
     table({

@@ -1,7 +1,7 @@
 // The view of one job.
 
 import { jobButtons } from "./actions.js";
-import { attempts } from "./attempts.js";
+import { attempts, ofFlow } from "./attempts.js";
 import { resumeQueue } from "./controls.js";
 import { jsonBlock, parseTwice } from "./exact.js";
 import { actorState, openWaits } from "./flow.js";
@@ -31,14 +31,17 @@ function waitLine({ kind, text, job, queue, scope }) {
     kind === "paused_queue" && queue && resumeQueue(queue));
 }
 
-/** @param {Event} event */
-function eventLine({ at_ms, event, node, attempt, step, text }) {
+/**
+ * @param {Event} event
+ * @param {JobDetail} job
+ */
+function eventLine({ at_ms, event, node, attempt, step, text }, { timeline }) {
   // The picture of the flow shows these.
   if (event === "step" || event === "sleep") return null;
   const [title, colour] = {
     accepted: ["Enqueued", "muted"],
     due: ["Due", "purple"],
-    failed: [`Attempt ${attempt}${step ? ` of step ${step}` : ""} failed`, "red"],
+    failed: [`Attempt ${attempt}${step ? ` of step ${step}` : ofFlow(timeline)} failed`, "red"],
     succeeded: ["Succeeded", "green"],
     dead: ["Failed permanently", "red"],
     cancelled: ["Cancelled", "muted"],
@@ -94,7 +97,7 @@ function details(job) {
     Handler: others("handler"),
     Tenant: others("tenant"),
     Key: others("key"),
-    Attempts: attemptCount(job),
+    Attempts: attemptCount(job) + (!job.failed_try && ofFlow(job.timeline) ? " (the flow itself)" : ""),
     Node: job.node && h("a", { href: href("nodes", { node: job.node }) }, job.node),
     Run: (job.run > 1 || job.version != null) && job.run,
     Version: job.version != null && h("a", { href: href("jobs", { handler: job.handler, version: job.version }) }, job.version),
@@ -148,7 +151,7 @@ export function JobView({ id, listUrl }) {
           job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
           h(Output, { key: job.id, id: job.id, finishedMs: job.finished_ms }),
           attempts(job),
-          h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.filter((it) => !job.waiting || it.event !== "due").map(eventLine)))),
+          h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.filter((it) => !job.waiting || it.event !== "due").map((it) => eventLine(it, job))))),
         h("div", { class: "stack" },
           h(Card, { id: "details", title: "Details" }, details(job)),
           actorState(job.options.serial, job.tenant),
