@@ -14,6 +14,7 @@ const ID = /^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$/i;
 /** The form of the names of queues, handlers, tenants and actor types. */
 const NAME = /^\S{1,64}$/;
 const LABEL = "Job id, key, name, actor or metadata key=value";
+const SCOPE = "The search covers job ids, unique keys, routing keys, queues, handlers, tenants, metadata as key=value, and actors as name/key.";
 const HINT = "Enter a whole id or key. Lists show only the end of an id, and the page of a job shows all of it.";
 const PAGE = 50;
 
@@ -107,6 +108,7 @@ export function Findings({ text }) {
     const [links, gaps] = [findings.flatMap((it) => it.links), findings.flatMap((it) => it.gap ?? [])];
     return [
       h("p", { role: "status" }, links.length > 0 ? `Matches for “${text}”:` : `Nothing matches “${text}”${gaps.length > 0 ? " so far" : ""}.`),
+      links.length === 0 && h("p", null, SCOPE),
       h("ul", { class: "related" }, links.map(({ url, label }) => h("li", { key: url }, h("a", { href: url }, label)))),
       gaps.map(({ reason, url }) => h("p", { class: "muted" }, reason, " ", url && h("a", { href: url }, "Search further"))),
     ];
