@@ -161,13 +161,6 @@ async fn schedules_are_paged_filtered_and_changed_by_tenant() {
     tab.close().await;
 }
 
-/// A script that delivers the next two triggers, but loses their responses.
-const LOSE_RESPONSES: &str = "((real, left) => window.fetch = async (url, options) => {
-    const response = await real(url, options);
-    if (url.includes('/trigger') && left-- > 0) throw new TypeError('lost');
-    return response;
-})(fetch, 2)";
-
 #[test_macros::actix]
 async fn trigger_that_is_repeated_after_a_lost_response_enqueues_one_job() {
     const TRIGGER: &str = "[aria-label='Trigger schedule leap']";
@@ -175,7 +168,7 @@ async fn trigger_that_is_repeated_after_a_lost_response_enqueues_one_job() {
     mesh.add_schedule("leap", Schedule::cron("0 0 29 2 *").unwrap(), charge("ada")).await.unwrap();
     let (tab, _page) = open(&mesh).await;
     tab.view("schedules").await;
-    tab.value(LOSE_RESPONSES).await;
+    tab.lose_responses(2).await;
 
     for closes_dialog in [true, false] {
         tab.press(TRIGGER).await;
@@ -189,6 +182,12 @@ async fn trigger_that_is_repeated_after_a_lost_response_enqueues_one_job() {
     tab.confirm("Trigger schedule leap?").await;
     assert_eq!(mesh.counts().await.unwrap().total(), 1);
 
+    tab.lose_responses(1).await;
+    tab.press(TRIGGER).await;
+    tab.press("#confirm").await;
+    tab.shows("dialog [role=alert]", "It is safe to confirm again").await;
+    assert_eq!(mesh.counts().await.unwrap().total(), 2);
+    tab.reload().await;
     tab.press(TRIGGER).await;
     tab.confirm("Trigger schedule leap?").await;
     assert_eq!(mesh.counts().await.unwrap().total(), 2);

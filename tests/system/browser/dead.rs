@@ -61,3 +61,23 @@ async fn retried_group_can_be_followed_and_each_skipped_job_has_a_reason() {
     tab.fits_everywhere("changed").await;
     tab.close().await;
 }
+
+#[test_macros::actix]
+async fn count_of_a_bulk_action_is_a_lower_bound_after_a_lost_response() {
+    const DOUBT: &str = "0 jobs retried. A response was lost, so more jobs may have been retried.";
+    let mesh = node("a").start().await.unwrap();
+    mesh.enqueue_all((0..3).map(|_| failing("ada", "declined"))).await.unwrap();
+    until_stored(&mesh, 3, JobState::Dead).await;
+    let (tab, _page) = open(&mesh).await;
+    tab.go("dead").await;
+    tab.press("#groups [aria-label^=Retry]").await;
+    tab.shows("dialog h2", "Retry 3 jobs?").await;
+
+    tab.lose_responses(1).await;
+    tab.press("#confirm").await;
+    tab.shows("#bulk-state", &format!("Stopped. {DOUBT}")).await;
+    until_stored(&mesh, 3, JobState::Succeeded).await;
+    tab.press("#confirm").await;
+    tab.shows("#bulk-state", &format!("Done. {DOUBT}")).await;
+    tab.close().await;
+}

@@ -127,6 +127,16 @@ impl Tab {
         self.value(&format!("location.hash = {fragment:?}")).await;
     }
 
+    /// Delivers the page's next `count` changes, but loses their responses.
+    pub(crate) async fn lose_responses(&self, count: u32) {
+        let wrap = "((real, left) => window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (options?.method === 'POST' && left-- > 0) throw new TypeError('lost');
+            return response;
+        })";
+        self.value(&format!("{wrap}(fetch, {count})")).await;
+    }
+
     pub(crate) async fn reload(&self) {
         self.page.reload().await.unwrap();
     }

@@ -2,7 +2,7 @@
 
 import { ACTIONS, applies, phrase, wording } from "./actions.js";
 import { addStep, newRecord } from "./bulk-record.js";
-import { Failure, call, refresh } from "./client.js";
+import { Failure, Unanswered, call, refresh } from "./client.js";
 import { Dialog, closeDialog, dialog } from "./dialog.js";
 import { conditions, statusesOf } from "./filter.js";
 import { notice } from "./notice.js";
@@ -95,6 +95,7 @@ function Bulk({ action, target, groupSize, onStart }) {
   const [record, setProgress] = useState(() => newRecord(past));
   const { changed, skipped } = record;
   const [error, setError] = useState("");
+  const hasLostResponse = useRef(false);
   const wish = useRef({ isCounting: true, isRunning: false, isOpen: true }).current;
   const dismiss = useRef(/** @type {HTMLButtonElement | null} */ (null));
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
@@ -110,7 +111,8 @@ function Bulk({ action, target, groupSize, onStart }) {
   }, []);
 
   /** @type {(changed: number, skipped: number) => string} */
-  const summary = (changed, skipped) => `${plural(changed, "job")} ${past}${skipped ? `, ${whole(skipped)} skipped` : ""}.`;
+  const summary = (changed, skipped) => `${plural(changed, "job")} ${past}${skipped ? `, ${whole(skipped)} skipped` : ""}.` +
+    (hasLostResponse.current ? ` A response was lost, so more jobs may have been ${past}.` : "");
 
   async function run() {
     if (!total?.count || wish.isRunning || form.current?.reportValidity() === false) return;
@@ -128,6 +130,7 @@ function Bulk({ action, target, groupSize, onStart }) {
         if (!wish.isRunning) break;
       }
     } catch (thrown) {
+      hasLostResponse.current ||= thrown instanceof Unanswered;
       setError(Failure.of(thrown).message);
     }
     wish.isRunning = false;

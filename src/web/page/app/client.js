@@ -125,5 +125,8 @@ export async function request(path, { method = "GET", body, signal, timeoutMs = 
  * @returns {Promise<T>}
  */
 export async function call(method, path, body) {
-  return (await request(path, { method, body })).json();
+  const text = await (await request(path, { method, body })).text().catch(() => {
+    throw disconnect("lost", "the node is not responding");
+  });
+  return JSON.parse(text);
 }

@@ -13,13 +13,6 @@ import { exactSpan } from "./text.js";
 
 const PAUSE_EFFECT = "No node starts a job of this queue until it is resumed. Running jobs finish, and new jobs are still accepted.";
 
-/**
- * The request id of each schedule's trigger that has not succeeded yet. It outlives the dialog, because a user may
- * close that after a lost response and begin again.
- * @type {Map<string, string>}
- */
-const triggers = new Map();
-
 /** @type {(name: string, tenant?: string) => string} */
 const label = (name, tenant = "default") => (tenant === "default" ? name : `${name} of tenant ${tenant}`);
 
@@ -88,11 +81,13 @@ export function removeSchedule({ name, tenant }) {
 export function triggerSchedule({ name, tenant }) {
   const of = `schedule ${label(name, tenant)}`;
   async function run() {
-    const id = triggers.get(of) ?? requestId();
-    triggers.set(of, id);
+    // The id is kept until the trigger succeeds, because a user may reload the page after a lost response and begin again.
+    const key = `meshwork-trigger ${of}`;
+    const id = sessionStorage.getItem(key) ?? requestId();
+    sessionStorage.setItem(key, id);
     /** @type {Done} */
     const { done } = await call("POST", withQuery(`schedules/${encodeURIComponent(name)}/trigger`, { tenant, request_id: id }));
-    triggers.delete(of);
+    sessionStorage.removeItem(key);
     return done;
   }
   const children = h("p", null, "One job is enqueued now, in addition to the regular ticks.");
