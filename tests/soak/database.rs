@@ -9,6 +9,7 @@ use std::{fs, thread};
 use meshwork::Store;
 use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_test_support::postgres::Server;
+use meshwork_test_support::program;
 use meshwork_test_support::wait::LIMIT;
 use rusqlite::Connection;
 
@@ -84,7 +85,12 @@ impl Database {
                 assert!(status.expect("pg_dump is installed").success(), "the dump failed");
                 server.create("staging", None);
                 server.load("staging", &dump);
-                server.tcp_url("staging")
+                // A restored dump starts paused.
+                let url = server.tcp_url("staging");
+                let status =
+                    program::meshwork().args(["resume", "--restored", "--db", &url]).status();
+                assert!(status.expect("the command starts").success(), "the copy was not resumed");
+                url
             }
         }
     }

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use meshwork::DurableActor;
 use meshwork::prelude::*;
+use meshwork::{CallError, DurableActor};
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::database;
+use crate::database::{self, retry_until_ok};
 use crate::ledger::{Event, measure};
 use crate::shop::{self, Account, AccountEvent, CUSTOMERS, Quote, Release};
 
@@ -55,7 +55,7 @@ pub(crate) async fn run(setup: Setup) {
                 );
             }
             if setup.place == 0 {
-                visit(&mesh, customer).await;
+                visit(&mesh, customer, setup.release).await;
             }
             sleep(Duration::from_secs(1)).await;
         }
@@ -69,16 +69,21 @@ pub(crate) async fn run(setup: Setup) {
 
 /// Times the three requests of one visit. Each follows a pause, so that the operating system
 /// schedules them alike.
-async fn visit(mesh: &Mesh, customer: u64) {
+async fn visit(mesh: &Mesh, customer: u64, release: Release) {
     timed("baseline", baseline()).await;
-    timed("job", call(mesh, Enqueue::new(&Quote))).await;
+    let quote = Enqueue::new(&Quote);
+    timed("job", retry_until_ok(async || mesh.call(quote.clone()).await)).await;
     let visit = Account::message(customer.to_string(), &AccountEvent::Visit);
-    let visits = timed("actor call", call(mesh, visit)).await;
-    Event::Visited { customer, visits }.record();
-}
-
-async fn call<J: Job>(mesh: &Mesh, job: Enqueue<J>) -> J::Output {
-    database::retry_until_ok(async || mesh.call(job.clone()).await).await
+    let call = retry_until_ok(async || match (mesh.call(visit.clone()).await, release) {
+        // After a rollback, no node can read an account of the new release. The audit checks that
+        // the refused visit is not counted later.
+        (Err(CallError::Stalled(_)), Release::Old) => Ok(None),
+        (reply, _) => reply.map(Some),
+    });
+    match timed("actor call", call).await {
+        Some(visits) => Event::Visited { customer, visits }.record(),
+        None => Event::Met("visits refused after a rollback".to_owned(), 1).record(),
+    }
 }
 
 async fn timed<T>(name: &str, request: impl Future<Output = T>) -> T {
