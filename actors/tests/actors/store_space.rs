@@ -90,7 +90,7 @@ async fn large_deletion_is_complete_but_lets_other_writes_in() {
             ask(&store, Cancel { jobs: vec![id(99)] }).await.unwrap();
             left().unwrap()
         };
-        let ((), left_at_write) = futures_util::join!(delete, write);
+        let ((), left_at_write) = futures_util::future::join(delete, write).await;
         assert!(left_at_write > 0, "the write has waited for the whole deletion");
         assert_eq!(left(), Ok(0));
     }
