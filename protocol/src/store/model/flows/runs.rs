@@ -105,21 +105,19 @@ impl Apply<Continue> for JobTable {
 impl Apply<AddNotes> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &AddNotes) -> StoreResult<bool> {
         let Some(&seq) = self.seqs.get(&m.job) else { return Ok(false) };
-        let is_added = self.change(seq, |row| {
-            let applies =
-                matches!(row.state, JobState::Failed | JobState::Dead | JobState::Cancelled)
-                    && row.run == m.run
-                    && !row.steps.is_empty()
-                    && row.steps.get(&m.name).is_none();
-            if applies {
-                let claim = Claim { job: m.job, token: row.token };
-                let step = SaveStep::new(claim, &m.name, StepValue::Result(m.notes.clone()));
-                let step = row.new_step(now, &step);
-                row.steps.put(step);
-            }
-            applies
-        });
-        Ok(is_added == Some(true))
+        // `change` would settle a finished flow again, and cancel the children that were retried.
+        let Some(row) = self.rows.get_mut(&seq) else { return Ok(false) };
+        let applies = matches!(row.state, JobState::Failed | JobState::Dead | JobState::Cancelled)
+            && row.run == m.run
+            && !row.steps.is_empty()
+            && row.steps.get(&m.name).is_none();
+        if applies {
+            let claim = Claim { job: m.job, token: row.token };
+            let step = SaveStep::new(claim, &m.name, StepValue::Result(m.notes.clone()));
+            let step = row.new_step(now, &step);
+            row.steps.put(step);
+        }
+        Ok(applies)
     }
 }
 

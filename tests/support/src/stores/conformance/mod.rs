@@ -319,6 +319,7 @@ cases! {
     }
     runs {
         signal_wakes_a_failed_flow_unless_it_is_halted,
+        notes_on_a_cancelled_flow_leave_its_retried_child_alone,
         continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps,
         continued_flow_deduplicates_only_recent_signals,
         continuing_a_flow_restores_the_signals_that_its_handler_has_not_seen,

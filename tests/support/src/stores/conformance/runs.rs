@@ -6,7 +6,7 @@ use meshwork_protocol::job::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::runs::{
-    Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
+    AddNotes, Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
 };
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
@@ -349,4 +349,17 @@ pub(super) async fn signal_wakes_a_failed_flow_unless_it_is_halted(t: Subject) {
         ask(&t.store, signal(n, "a", 1)).await.unwrap();
     }
     assert_eq!(run(&t, &a).await, [id(3)]);
+}
+
+pub(super) async fn notes_on_a_cancelled_flow_leave_its_retried_child_alone(t: Subject) {
+    let a = running(&t).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
+    ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(finish(&t.store, vec![ended(1, Disposition::Cancelled)]).await, [true]);
+    assert_eq!(run(&t, &a).await, []);
+    assert!(retry(&t, 2).await);
+
+    let notes = AddNotes { job: id(1), run: 1, name: "notes".into(), notes: "[]".into() };
+    assert_eq!(ask(&t.store, notes).await, Ok(true));
+    assert_eq!(run(&t, &a).await, [id(2)]);
 }
