@@ -117,6 +117,10 @@ fn is_replaced(
         (JobState::Running, JobState::Scheduled) => ends_as(JobState::Failed),
         (JobState::Running, end @ (JobState::Dead | JobState::Cancelled)) => ends_as(end),
         (JobState::Dead, JobState::Dead) | (JobState::Cancelled, JobState::Cancelled) => is_unowned,
+        // The next leader replaces a cancelled one in the request that cancels it.
+        (JobState::Queued | JobState::Claimed | JobState::Failed, JobState::Cancelled) => {
+            ends_as(JobState::Cancelled)
+        }
         // A waiting job can get an outcome, be cancelled or be replaced.
         (JobState::Scheduled, state) if state.is_final() => is_unowned,
         (state, JobState::Scheduled) => !state.is_final() && is_unowned,
