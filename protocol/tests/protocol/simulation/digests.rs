@@ -20,7 +20,7 @@ fn assert_golden(golden: &str, mut run: impl FnMut(u64) -> World) {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden);
     let mut digests = String::new();
     let bless = std::env::var_os("MESHWORK_BLESS").is_some();
-    let seeds = if bless { SEEDS } else { sized(10, SEEDS) };
+    let seeds = if bless { SEEDS } else { sized(50, SEEDS) };
     for seed in 1..=seeds {
         let world = run(seed);
         let (digest, datagrams) = (world.digest(), world.datagrams());
