@@ -16,6 +16,11 @@ impl Invariant for OwnRecord {
         "only a node raises its own record"
     }
 
+    /// A store that has lost a registration gives its generation to a second process.
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
     fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
         if !transition.touched_the_table() {
             return Ok(());
