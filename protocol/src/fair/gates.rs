@@ -77,6 +77,8 @@ pub struct ClaimFilter {
     pub reserve: Option<Reserve>,
     /// Whether a tenant's jobs are taken by age alone, whichever node owns their keys.
     pub by_age: bool,
+    /// Whether the claim is for the jobs that wait for the permits that this node has just freed.
+    pub is_for_successors: bool,
     /// Whether the caller is the only node that runs jobs, as in a `TestMesh`. An empty claim then
     /// means that no job is due. For other callers, a store may briefly hide a newly committed job.
     pub is_sole_worker: bool,

@@ -269,7 +269,7 @@ impl Dispatcher {
         let excludes_lanes = !handlers.is_empty() && !self.roles.group().is_empty();
         let has_exclusions = tenants.len() + handlers.len() + queues.len() + kinds.len() > 0;
         except.handlers.extend(self.hosted.iter().flatten().cloned());
-        except.by_age = freed.is_some();
+        (except.by_age, except.is_for_successors) = (freed.is_some(), freed.is_some());
         let skips_lanes = excludes_lanes || self.has_hosted();
         self.claim_loop.constrain(now, (&self.router, &self.roles), &mut except, need, skips_lanes);
         except.chunked = self.chunk_buffer.handlers();

@@ -132,7 +132,10 @@ impl ClaimPlanner {
             plan.serve_keys(priority, &jobs, &scarce, &mut end);
             plan.gates_last.retain(|it| *it != priority);
             if jobs.is_empty() {
-                plan.gates_last.extend((has_stopped && count > 0).then_some(priority));
+                // Successors are meant to fill their claim. If the next such claim took other jobs first,
+                // its permit would stay unused.
+                let is_crowded_out = has_stopped && count > 0 && !filter.is_for_successors;
+                plan.gates_last.extend(is_crowded_out.then_some(priority));
             } else if has_stopped || keeps_rounds {
                 let served = in_turn_order(jobs, plan.rounds.get(&priority), filter);
                 // A cut turn is not continued, because the node shares its slots by time and not by jobs.
