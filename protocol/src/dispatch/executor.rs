@@ -104,6 +104,8 @@ struct TrackedJob {
     is_urgent: bool,
     is_limited: bool,
     is_contended: bool,
+    /// Whether the job has spent a credit.
+    has_credit: bool,
     needs_thread: bool,
     at_cap: Option<AtCap>,
     /// Whether the completion is sent together with a claim for the jobs that it unblocks.
@@ -436,6 +438,7 @@ impl Executor {
             is_urgent,
             is_limited,
             is_contended,
+            has_credit,
             needs_thread,
             at_cap: None,
             is_handed_over: false,
@@ -809,7 +812,7 @@ impl Executor {
         let (is_scarce, is_contended) = (held.job.permit == Permit::Scarce, held.is_contended);
         if is_scarce {
             self.credits.refill();
-        } else if is_contended && !is_permit_awaited {
+        } else if is_contended && held.has_credit && !is_permit_awaited {
             self.credits.pass_on();
         }
         if (is_scarce && held.is_urgent || is_contended && !has_successor) && !self.closed {

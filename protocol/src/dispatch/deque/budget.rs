@@ -5,7 +5,8 @@
 //!
 //! An *urgent* job does not queue behind the jobs whose starts the executor has committed in
 //! advance. An urgent job goes to the executor even if there is no credit for it. In that case, the
-//! executor later grants one credit fewer.
+//! executor later grants one credit fewer. The next job of a [contended](super::lines) gate needs no credit
+//! either.
 
 use std::collections::BTreeMap;
 

@@ -253,14 +253,23 @@ impl Deque {
 
     /// Like [`pop`](Self::pop), but the job has yet to [enter](Self::enter) or to [join a chunk](Self::join_chunk).
     pub(super) fn take_next(&mut self, now: Instant) -> Option<DequeEntry> {
+        self.take_next_if(now, |_, _| true)
+    }
+
+    /// Like [`take_next`](Self::take_next), but leaves the next job in the deque unless it `is_wanted`.
+    pub(super) fn take_next_if(
+        &mut self,
+        now: Instant,
+        is_wanted: impl FnOnce(&Self, &DequeEntry) -> bool,
+    ) -> Option<DequeEntry> {
         self.handle_timeout(now);
         let first = self.tenants.oldest(&self.gates)?;
         let (_, of_tenant) = self.tenants.next(&self.gates)?;
         let level = of_tenant.level(&self.gates)?;
         let overtakes = level < first.sort_key.0;
-        self.overtaking = if overtakes { self.overtaking.saturating_add(1) } else { 0 };
-        let next = if overtakes && self.front_every != 0 && self.overtaking >= self.front_every {
-            self.overtaking = 0;
+        let mut overtaking = if overtakes { self.overtaking.saturating_add(1) } else { 0 };
+        let next = if overtakes && self.front_every != 0 && overtaking >= self.front_every {
+            overtaking = 0;
             first
         } else {
             let due = |at: &DequeLocation| {
@@ -274,7 +283,10 @@ impl Deque {
             let at_gate = |gate| self.tenants.next_at(gate, level, &self.gates, &due);
             contended.and_then(at_gate).unwrap_or(next)
         };
-        Some(self.remove(next))
+        is_wanted(self, self.entry(&next)).then(|| {
+            self.overtaking = overtaking;
+            self.remove(next)
+        })
     }
 
     /// Charges the tenant's share and the per-node limits for a job that goes to the executor
@@ -372,6 +384,11 @@ impl Deque {
     /// Whether any tenant or handler has limits.
     pub fn has_any_limits(&self) -> bool {
         self.gates.has_any_limits()
+    }
+
+    /// Returns `true` if any gate that tenants share is in use.
+    pub(super) fn has_lines(&self) -> bool {
+        !self.lines.is_empty()
     }
 
     /// Returns `true` if the job's tenant, handler or queue has limits.

@@ -106,12 +106,11 @@ fn reference(streams: &[Stream], caps: [usize; 4], weights: [u32; 3], time_ms: u
 }
 
 /// Each stream gets its slots in the reference to within 1.5 of 8, and at least a third of them. A
-/// stream's jobs start in order, so that also bounds the age of its oldest waiting job. Batches of
-/// starts cause most of the difference: a gate can use only a few credits of a batch.
+/// stream's jobs start in order, so that also bounds the age of its oldest waiting job.
 #[test]
 fn shares_at_several_gates_match_a_reference_scheduler() {
     const TIME_MS: u64 = 20_000;
-    for_seeds(120, |seed| {
+    let compare = |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let caps = [rng.usize(1..=2), rng.usize(1..=2), rng.usize(1..=2), SLOTS];
         let weights = [(); 3].map(|()| rng.u32(1..=3));
@@ -159,7 +158,33 @@ fn shares_at_several_gates_match_a_reference_scheduler() {
             let is_close = (got - expected).abs() <= 1.5 && got >= expected / 3.0;
             assert!(is_close, "{stream:?} has {got:.2} slots instead of {expected:.2}");
         }
-    });
+    };
+    for_seeds(120, compare);
+    // Two gates of two tenants, beside a third tenant's backlog without a gate.
+    compare(107);
+}
+
+#[test]
+fn short_jobs_at_a_gate_draw_no_further_long_jobs_into_the_executor() {
+    for lane in [MAIL, LIMITED, BLOCKING] {
+        let mut world = mesh(1, [1, 1, 1, SLOTS], [1; 3]);
+        for _ in 0..300 {
+            world.submit(OUTSIDE, plan(0, FREE, 350));
+            world.submit(OUTSIDE, plan(0, lane, 25));
+            world.run_for(ms(1));
+        }
+        for _ in 0..100 {
+            world.run_for(ms(50));
+            let started = world.ask(&CountJobs).of(JobState::Running) as usize;
+            // A batch has two more jobs per slot, and as many completions may wait for it.
+            assert!(started <= 5 * SLOTS, "lane {lane}: {started} jobs are started");
+        }
+        let requests = world.take_requests();
+        assert!(
+            !requests.iter().any(|it| matches!(it.2, SimStoreCall::Unstart(..))),
+            "lane {lane}"
+        );
+    }
 }
 
 #[test]

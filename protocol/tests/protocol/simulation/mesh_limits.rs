@@ -189,7 +189,7 @@ fn saturated_limit_has_90_percent_utilisation() {
         (LimitTarget::queue("mail"), at_once(2), queue, 20.0, Some(290)),
         (LimitTarget::handler("rare"), at_once(2), rare, 20.0, Some(290)),
     ];
-    for_seeds(4, |seed| {
+    for_seeds(15, |seed| {
         let mut underused = Vec::new();
         for (target, limit, limited, full, unlimited_ms) in cases.clone() {
             let mut world = mesh(seed, target.clone(), limit);

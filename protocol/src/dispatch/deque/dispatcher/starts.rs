@@ -2,7 +2,7 @@
 
 use super::Dispatcher;
 use crate::dispatch::bounds::WORK_AHEAD;
-use crate::dispatch::deque::order::DequeEntry;
+use crate::dispatch::deque::order::{Deque, DequeEntry};
 use crate::dispatch::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
 use crate::fair::bounds::BATCH_SERVICE_MAX;
 use crate::job::{ClaimedJob, JobSpec, Permit};
@@ -80,9 +80,26 @@ impl Dispatcher {
                 self.run(now, entry, is_urgent);
             }
         }
+        self.feed_contended_gates(now);
         self.deque.handle_timeout(now);
         if let Some(priority) = self.deque.take_awaited(now) {
             self.claim_loop.poller.nudged(now, Nudge::now(priority), &self.roles);
+        }
+    }
+
+    /// Hands the next job to the executor without a credit, if a contended gate has a permit for it.
+    /// The permit would otherwise stay unused until the next batch of credits.
+    fn feed_contended_gates(&mut self, now: Instant) {
+        while self.pace.is_batching && self.deque.has_lines() {
+            let is_wanted = |deque: &Deque, DequeEntry { job, .. }: &DequeEntry| {
+                deque.is_contended(now, &job.spec, self.pace.slots)
+                    && !job.is_suspect
+                    && !executor::is_last_attempt(job)
+                    && !self.chunk_buffer.accepts(job)
+            };
+            let Some(entry) = self.deque.take_next_if(now, is_wanted) else { break };
+            self.deque.enter(now, &entry.job, true);
+            self.run(now, entry, false);
         }
     }
 

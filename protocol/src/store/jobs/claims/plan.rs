@@ -45,7 +45,7 @@ pub struct ClaimPlan {
     /// this order, and then the other lanes.
     pub gate_rounds: IndexMap<(i16, Gate), Round>,
     /// The priorities whose other lanes come first instead, because the gates have filled the last claim
-    /// that reached them.
+    /// that reached them. A claim for successors does not count.
     pub gates_last: Vec<i16>,
     /// The rounds among the lanes' offers at the limit keys that jobs wait for.
     pub(super) offer_rounds: IndexMap<(i16, Arc<str>), Round>,
