@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::{StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::envelope::Locked;
@@ -30,11 +31,12 @@ pub(crate) enum StepStore {
     Test(Mutex<StoredFlow>),
 }
 
-/// The state that a node's flows share to reduce the load on the store.
+/// The state that a node's flows share.
 pub(crate) struct NodeFlows {
     /// `DequeOwner`. Storing a step through it lets this node claim the step's children in the same
     /// write.
     pub(crate) deque: StoreRecipient<SaveStep>,
+    pub(crate) identity: Arc<Identity>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) cache: Arc<Mutex<FlowCache>>,
 }

@@ -292,6 +292,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let flows = NodeFlows {
         deque: StoreRecipient::through(deque.clone()),
+        identity: w.reads("TenantShard", &shared.identity),
         metrics: shared.metrics.clone(),
         cache: w.writes("TenantShard", &shared.flows),
     };

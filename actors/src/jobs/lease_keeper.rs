@@ -517,6 +517,9 @@ impl Handler<LeaseInput> for LeaseKeeper {
     fn handle(&mut self, LeaseInput(input): LeaseInput, ctx: &mut Self::Context) {
         self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
+            if leases.iter().any(|row| row.owner.node != self.setup.identity.node) {
+                self.setup.identity.note_peer();
+            }
             let addresses = leases.iter().filter_map(|row| Some((row.owner.clone(), row.gossip?)));
             self.recipients.listed.do_send(LeasesListed(addresses.collect()));
             let processes = leases.iter().filter_map(|row| Some((&row.owner, row.local_name()?)));

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
@@ -39,6 +40,7 @@ pub struct Identity {
     /// would abort its first handlers before they started.
     lease: ArcSwap<Lease>,
     links: ArcSwap<Links>,
+    has_had_peer: AtomicBool,
 }
 
 impl Identity {
@@ -60,6 +62,7 @@ impl Identity {
             gossip,
             lease: ArcSwap::from_pointee(lease),
             links: ArcSwap::default(),
+            has_had_peer: AtomicBool::new(false),
         }
     }
 
@@ -99,6 +102,16 @@ impl Identity {
     /// Publishes the unlinked nodes. Only the lease keeper calls this.
     pub fn set_links(&self, links: Arc<Links>) {
         self.links.store(links);
+    }
+
+    /// Returns `true` if this process has ever seen the lease of another node.
+    pub fn has_had_peer(&self) -> bool {
+        self.has_had_peer.load(Ordering::Relaxed)
+    }
+
+    /// Records that another node has a lease. Only the lease keeper calls this.
+    pub fn note_peer(&self) {
+        self.has_had_peer.store(true, Ordering::Relaxed);
     }
 
     /// Publishes a new or renewed lease. Only the lease keeper calls this.

@@ -10,7 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::flow::undecodable::{
     Undecodable, undecodable_delay, undecodable_step, undecodable_timeout,
 };
-use meshwork_protocol::job::{AttemptEnd, Claim};
+use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::signals::PeekSignals;
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 
 use super::state::{flow, is_under_test};
 use crate::handlers::context::JobContext;
-use crate::handlers::store::StepStore;
+use crate::handlers::store::{NodeFlows, StepStore};
 
 /// Returns the outcome that moves the job to the next node, or `None` if no other node is likely to
 /// run it. `malformed` has the mailbox sources of the signals that did not decode.
@@ -40,7 +40,7 @@ pub(super) async fn pass_on(
     };
     let timeout = undecodable_timeout(&job.spec, what);
     // If the store fails, assume that the full timeout remains.
-    let left = time_left(store, job.claim(), what, timeout).await.unwrap_or(timeout);
+    let left = time_left(cx, store, what, timeout).await.unwrap_or(timeout);
     let delay = undecodable_delay(what, timeout, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
     Some(AttemptEnd::NotStarted {
@@ -67,17 +67,20 @@ async fn has_correction(cx: &JobContext, store: &StoreHandle, malformed: &[MailS
 }
 
 async fn time_left(
+    cx: &JobContext,
     store: &StoreHandle,
-    claim: Claim,
     what: Undecodable,
     timeout: Duration,
 ) -> StoreResult<Duration> {
+    let claim = cx.0.job.claim();
     let steps = store.call(ReadSteps::all(claim.job)).await?;
     let name = undecodable_step(&steps, what);
     if let Some(deadline) = steps.iter().find(|step| *step.name == name) {
         return Ok(deadline.wakes_in.unwrap_or_default());
     }
-    if store.call(Leases).await?.len() < 2 {
+    // A former peer may be restarting, as in a rolling deployment.
+    let had_peer = cx.0.extensions.get::<NodeFlows>().is_some_and(|it| it.identity.has_had_peer());
+    if !had_peer && store.call(Leases).await?.len() < 2 {
         return Ok(Duration::ZERO);
     }
     tracing::warn!(

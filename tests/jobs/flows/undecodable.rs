@@ -171,3 +171,31 @@ async fn undecodable_job_waits_for_a_node_with_a_newer_handler() {
     assert_eq!(new.outcome(&flow).await, Ok(Outcome::Succeeded("five".into())));
     assert!(new.outcome(&of_note).await.unwrap().succeeded().is_some());
 }
+
+#[test_macros::actix]
+async fn undecodable_job_waits_while_the_only_other_node_restarts() {
+    let (log, store) = (Log::default(), shared_store());
+    let start_new = || {
+        let node = node_named("new", &log, async |_: FlowContext, _| Ok(String::new()));
+        node.bind("127.0.0.1:0").store(store.clone()).start()
+    };
+    let new = start_new().await.unwrap();
+    let old = Mesh::builder("old").bind("127.0.0.1:0").store(store.clone());
+    let old = old.job_named(Note::NAME, async |Flow| Ok("old".into()), JobOptions::new());
+    let old = old.start().await.unwrap();
+    eventually("the old node has seen the new one", async || {
+        let nodes = old.nodes().await.unwrap();
+        let own = nodes.iter().find(|it| it.node.as_str() == "old");
+        own.is_some_and(|it| it.links > Some(0) || !it.unlinked.is_empty())
+    })
+    .await;
+    new.shutdown(HOUR).await;
+
+    let job = old.enqueue(note("new")).await.unwrap();
+    eventually("the old node has tried the job", async || {
+        old.lookup(vec![job.id()]).await.unwrap()[0].last_error.is_some()
+    })
+    .await;
+    let new = start_new().await.unwrap();
+    assert!(new.outcome(&job).await.unwrap().succeeded().is_some());
+}
