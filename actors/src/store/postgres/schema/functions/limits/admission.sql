@@ -137,6 +137,7 @@ DECLARE
     earlier text[];
     needs bigint[];
     saved integer[];
+    binding meshwork.saving[];
     earlier_savings record;
     waits_at text;
     rejected text[];
@@ -158,7 +159,12 @@ BEGIN
             needs[i] := least(job.costs[i], (gates[nth]).burst);
             saved[i] := 0;
             IF savings <> '{}' AND (gates[nth]).scope = 0 THEN
-                SELECT * INTO earlier_savings FROM meshwork.saved_before(savings, (gates[nth]).name, job.priority, job.place[3], NULL);
+                -- A job that another key has offered got its turn before this claim kept any saving. Otherwise two jobs
+                -- with the same two keys could refuse each other and swap keys in every claim.
+                binding := CASE WHEN job.is_offered AND (gates[nth]).name <> job.limit_key
+                    THEN ARRAY(SELECT v FROM unnest(savings) v WHERE v.kept_for IS NULL OR v.kept_for = job.id OR v.place[2] < me.steady_ms)
+                    ELSE savings END;
+                SELECT * INTO earlier_savings FROM meshwork.saved_before(binding, (gates[nth]).name, job.priority, job.place[3], NULL);
                 needs[i] := needs[i] + earlier_savings.tokens;
                 saved[i] := earlier_savings.permits;
             END IF;
