@@ -1,13 +1,18 @@
 -- Saves a key's tokens and permits for a job that cannot start yet. `gates::savings` in `meshwork-protocol` is the specification.
 
--- Returns whether `of_tenant` is not alone in the highest priority that is parked at a key in some lane.
+-- Returns whether `of_tenant` is not alone in the highest priority that is parked at a key in some lane. Offered jobs
+-- do not count, or each of several jobs could keep a saving at every key that it leaves.
 CREATE OR REPLACE FUNCTION meshwork.has_other_tenants(of_key text, of_tenant text) RETURNS boolean LANGUAGE plpgsql {INDEX_ORDER} AS $$
 BEGIN
     RETURN EXISTS (
         SELECT FROM (SELECT DISTINCT ROW(w.key, w.lane)::meshwork.backlog AS b FROM meshwork.wakes_of(of_key COLLATE "C") w) l
-        CROSS JOIN LATERAL (SELECT s.priority, s.tenant FROM meshwork.parked_jobs(l.b) s ORDER BY s.priority DESC, s.tenant LIMIT 1) f
+        CROSS JOIN LATERAL (
+            SELECT s.priority, s.tenant FROM meshwork.parked_jobs(l.b) s WHERE s.state + 0 <> {QUEUED} ORDER BY s.priority DESC, s.tenant LIMIT 1
+        ) f
         WHERE f.tenant <> of_tenant COLLATE "C"
-            OR EXISTS (SELECT FROM meshwork.parked_jobs(l.b) s WHERE s.priority = f.priority AND s.tenant > f.tenant OFFSET 0)
+            OR EXISTS (
+                SELECT FROM meshwork.parked_jobs(l.b) s WHERE s.state + 0 <> {QUEUED} AND s.priority = f.priority AND s.tenant > f.tenant OFFSET 0
+            )
     );
 END $$;
 
