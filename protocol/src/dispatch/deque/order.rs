@@ -386,7 +386,7 @@ impl Deque {
         self.gates.has_any_limits()
     }
 
-    /// Returns `true` if any gate that tenants share is in use.
+    /// Returns `true` if any job has been at a gate that tenants share.
     pub(super) fn has_lines(&self) -> bool {
         !self.lines.is_empty()
     }

@@ -159,9 +159,9 @@ BEGIN
             needs[i] := least(job.costs[i], (gates[nth]).burst);
             saved[i] := 0;
             IF savings <> '{}' AND (gates[nth]).scope = 0 THEN
-                -- A job that another key has offered got its turn before this claim kept any saving. Otherwise two jobs
-                -- with the same two keys could refuse each other and swap keys in every claim. The specification needs no
-                -- such exception, because it parks a refused job at once.
+                -- The savings that this claim has begun to keep do not bind a job that another key has offered. Otherwise
+                -- two jobs with the same two keys could refuse each other and swap keys in every claim. The specification
+                -- has no such exception.
                 binding := CASE WHEN job.is_offered AND (gates[nth]).name <> job.limit_key
                     THEN ARRAY(SELECT v FROM unnest(savings) v WHERE v.kept_for IS NULL OR v.kept_for = job.id OR v.place[2] <> me.steady_ms)
                     ELSE savings END;
