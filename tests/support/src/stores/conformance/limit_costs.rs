@@ -181,6 +181,33 @@ pub(super) async fn job_with_three_keys_starts_beside_older_backlogs_in_another_
     assert!(numbers(&running).contains(&1));
 }
 
+/// Each job costs most at another key, so each waits at a key of its own and is refused by the others.
+pub(super) async fn costly_jobs_of_several_tenants_with_the_same_keys_all_start(t: Subject) {
+    const ORDERS: [[usize; 3]; 6] =
+        [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+    let [a] = register(&t.store, ["a"]).await;
+    set_limit(&t, "*", tokens(10)).await;
+    let cases = ORDERS.into_iter().flat_map(|order| [(order, 1), (order, 16)]);
+    for (base, (order, slots)) in (0..).step_by(10).zip(cases) {
+        let keys = [0, 1, 2].map(|n| format!("{base}/{n}"));
+        let job = |n, tenant, cost: &dyn Fn(usize) -> u32| {
+            with_costs(of_tenant(base + n, tenant), [0, 1, 2].map(|n| (&*keys[n], cost(n))))
+        };
+        store(&t, [job(0, "w", &|_| 10)]).await;
+        assert_eq!(started_after(&t, &a, 0).await, [base]);
+        for ((n, tenant), costliest) in (1..).zip(["x", "z", "y"]).zip(order) {
+            store(&t, [job(n, tenant, &|key| if key == costliest { 8 } else { 6 })]).await;
+        }
+        // Each key needs 20 s to gain the tokens of all three jobs.
+        let mut started = Vec::new();
+        for _ in 0..100 {
+            t.clock.advance(SECOND / 4);
+            started.extend(run(&t, &a, slots).await);
+        }
+        assert_eq!(numbers(&started), [base + 1, base + 2, base + 3], "{order:?}, {slots} slots");
+    }
+}
+
 pub(super) async fn tokens_saved_for_a_cancelled_job_go_to_the_next_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", tokens(6)).await;

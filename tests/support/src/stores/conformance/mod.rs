@@ -249,6 +249,7 @@ cases! {
     serial {
         jobs_of_a_serial_key_are_claimed_one_after_another_in_their_order,
         insert_starts_a_job_only_if_it_is_first_in_its_serial_key,
+        refused_claim_does_not_queue_the_job_that_its_finish_frees,
         next_job_of_a_serial_key_can_run_after_any_outcome_of_the_previous_job,
         retried_job_respects_its_unique_and_serial_keys,
     }
@@ -428,6 +429,7 @@ cases! {
         cheap_jobs_do_not_starve_a_costly_one,
         older_backlog_in_another_lane_does_not_starve_a_costly_job,
         job_with_three_keys_starts_beside_older_backlogs_in_another_lane,
+        costly_jobs_of_several_tenants_with_the_same_keys_all_start,
         tokens_saved_for_a_cancelled_job_go_to_the_next_jobs,
         saving_ends_within_two_seconds_once_its_job_cannot_start,
         urgent_job_gets_saved_tokens_within_a_second,

@@ -27,6 +27,19 @@ pub(super) async fn insert_starts_a_job_only_if_it_is_first_in_its_serial_key(t:
     assert_eq!(next, [2, 6, 7, 9, 10].map(|n| (id(n), 1, 1)));
 }
 
+pub(super) async fn refused_claim_does_not_queue_the_job_that_its_finish_frees(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let first = NewJob { claim: true, start: true, ..unclaimed(serial(1, "k"), "a") };
+    insert(&t.store, &a, vec![first, unclaimed(serial(2, "k"), "a")]).await;
+    let stale = owner("a", 2);
+    let claim = ClaimDue { owner: stale.clone(), max: 9, start: 0, except: Default::default() };
+    let both = FinishAndClaim(Finish::new(vec![succeeded(1, 1)]), ClaimAndReport(claim));
+    let (finished, claimed) = ask(&t.store, both).await.unwrap();
+    assert_eq!((finished, claimed.err()), (Ok(vec![true]), Some(StoreError::LeaseLost(stale))));
+    assert_eq!(state(&t.store, 2).await, JobState::Scheduled);
+    assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1)]);
+}
+
 pub(super) async fn jobs_of_a_serial_key_are_claimed_one_after_another_in_their_order(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let urgent = JobSpec { priority: 9, ..serial(2, "k") };

@@ -190,8 +190,10 @@ BEGIN
             END IF;
         END IF;
         IF unsettled <> '{}' THEN
-            -- The claim would not queue the jobs of a paused queue.
-            PERFORM meshwork.settle(unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL AND (me.paused <> '{}') IS NOT TRUE THEN me.steady_ms END);
+            -- The claim queues nothing without a lease, nor the jobs of a paused queue.
+            PERFORM meshwork.settle(
+                unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL AND me.is_live AND (me.paused <> '{}') IS NOT TRUE THEN me.steady_ms END
+            );
         END IF;
         -- Settling makes jobs due at the current time.
         me.unix_ms := meshwork.unix_ms();
