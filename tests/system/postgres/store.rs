@@ -56,6 +56,29 @@ async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
 }
 
 #[test_macros::actix]
+async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
+    let server = Server::start(false);
+    let mut options = PostgresOptions::new(&server.url("postgres")).unwrap();
+    options.busy_wait = Duration::from_secs(3);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    server.stop(false);
+    // No two claims share a call to the server, and neither do the inserts of two nodes.
+    let claim = ClaimDue { owner: a, max: 9, start: 0, except: Default::default() };
+    let requests = (0..30).map(async |n| {
+        let jobs = vec![unclaimed(spec(n), "a")];
+        let insert = ask(&store, Insert { owner: owner(&format!("n{n}"), 0), jobs });
+        let others = join(ask(&store, claim.clone()), ask(&store, signal(n, "s", n)));
+        let (inserted, (claimed, posted)) = join(insert, others).await;
+        [inserted.err(), claimed.err(), posted.err()]
+    });
+    let errors = actix_rt::time::timeout(Duration::from_secs(20), join_all(requests)).await;
+    for error in errors.expect("each request has waited only once").into_iter().flatten() {
+        assert!(error.as_ref().is_some_and(StoreError::is_retryable), "{error:?}");
+    }
+}
+
+#[test_macros::actix]
 async fn outage_error_names_the_server_without_the_password() {
     let server = Server::start(false);
     let url = format!("postgres://postgres:s3cret@127.0.0.1:{}/postgres", server.port());

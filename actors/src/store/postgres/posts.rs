@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
+use actix_rt::time::Instant;
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::fair_queue::Account;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
@@ -45,6 +46,7 @@ pub(super) struct Post {
     /// The cheapest SQL function call that can execute the request.
     call: &'static str,
     pub(super) account: Option<Account>,
+    deadline: Instant,
     reads_steps: bool,
     json: String,
     claimant: Option<Claimant>,
@@ -98,6 +100,7 @@ impl Post {
         Self {
             call: POST,
             account: asked.account.clone(),
+            deadline: asked.deadline,
             reads_steps: false,
             json,
             claimant: None,
@@ -333,7 +336,8 @@ pub(super) async fn send_posts(session: &mut PgSession, mut posts: Vec<Post>, lo
             let call = query!(sql, epoch, lock_ms, &*requests);
             Ok(conn.call(call).await?.try_get::<_, Vec<Option<String>>>(0)?)
         };
-        let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline());
+        let deadline = session.deadline_for(batch.iter().map(|post| post.deadline));
+        let mut tries = RetryState::new(AccessMode::Idempotent, deadline);
         let replies = session.run(&mut tries, call).await;
         for (nth, post) in batch.iter().enumerate() {
             if let Some(claimant) = post.claimant.as_ref().filter(|_| tries.is_in_doubt) {

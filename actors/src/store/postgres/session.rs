@@ -169,6 +169,14 @@ impl PgSession {
         Instant::now() + self.database.options().busy_wait
     }
 
+    /// Returns the deadline of a call for queued requests that have the deadlines `own`.
+    ///
+    /// A backlog fails no request while the server works through it. During an outage, the time in
+    /// the queue counts, or each call's wait would add to the waits of all calls behind it.
+    pub(super) fn deadline_for(&self, own: impl IntoIterator<Item = Instant>) -> Instant {
+        self.outage.as_ref().and_then(|_| own.into_iter().max()).unwrap_or_else(|| self.deadline())
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.conn.is_some()
     }

@@ -1,5 +1,6 @@
 //! The requests that travel in an exchange.
 
+use actix_rt::time::Instant;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
@@ -37,6 +38,21 @@ impl ExchangeRequest {
             Self::Retake(asked) => Some(&asked.request.owner),
             Self::Release(asked) => Some(&asked.request.owner),
             Self::Readopt(asked) => Some(&asked.request.owner),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        match self {
+            Self::Insert(asked) => asked.deadline,
+            Self::ClaimDue(asked) => asked.deadline,
+            Self::Start(asked) => asked.deadline,
+            Self::Unstart(asked) => asked.deadline,
+            Self::Finish(asked) => asked.deadline,
+            Self::Transfer(asked) => asked.deadline,
+            Self::Retake(asked) => asked.deadline,
+            Self::Release(asked) => asked.deadline,
+            Self::Readopt(asked) => asked.deadline,
+            Self::Signal(asked) => asked.deadline,
         }
     }
 

@@ -46,8 +46,8 @@ pub(super) async fn exchange(
     changes: Vec<ExchangeRequest>,
     lock_wait: Duration,
 ) -> Vec<PendingRequest<Insert>> {
+    let mut deadline = session.deadline_for(changes.iter().map(ExchangeRequest::deadline));
     let (mut batches, mut blocked, mut has_tidied) = (VecDeque::from([changes]), Vec::new(), false);
-    let mut deadline = session.deadline();
     while let Some(mut batch) = batches.pop_front() {
         let (reply, tries) = send(session, &batch, deadline, lock_wait, has_tidied).await;
         match reply {
