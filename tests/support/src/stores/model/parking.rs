@@ -1,5 +1,6 @@
 //! Compares the model with a store that parks different jobs under a limit.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
@@ -88,7 +89,14 @@ pub(super) async fn claim_alike(
 ///
 /// A key may also be saving for a job whose tokens an unstarted claim has reserved, so such claims are
 /// ended. Their jobs are cancelled, because claiming them again would be no progress.
+///
+/// The node needs jobs by then. Otherwise it takes one that is reserved for another node only while
+/// several tenants wait, and that depends on which jobs are parked.
 async fn catches_up(t: &Subject, m: &ClaimDue) -> bool {
+    let mut m = m.clone();
+    if let Some(reserve) = &mut Arc::make_mut(&mut m.except).reserve {
+        reserve.need = m.max;
+    }
     let mut rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
     rows.retain(|row| row.state == JobState::Claimed);
     ask(&t.store, Cancel { jobs: rows.iter().map(|row| row.id).collect() }).await.unwrap();
