@@ -186,7 +186,9 @@ pub(super) async fn costly_jobs_of_several_tenants_with_the_same_keys_all_start(
     const ORDERS: [[usize; 3]; 6] =
         [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
     let [a] = register(&t.store, ["a"]).await;
-    set_limit(&t, "*", tokens(10)).await;
+    // Every key is full again after each pause, so only a saving can refuse a job.
+    let pause = SECOND * 2 / 5;
+    set_limit(&t, "*", Some(Limit::new().rate(10, pause))).await;
     let cases = ORDERS.into_iter().flat_map(|order| [(order, 1), (order, 16)]);
     for (base, (order, slots)) in (0..).step_by(10).zip(cases) {
         let keys = [0, 1, 2].map(|n| format!("{base}/{n}"));
@@ -194,14 +196,16 @@ pub(super) async fn costly_jobs_of_several_tenants_with_the_same_keys_all_start(
             with_costs(of_tenant(base + n, tenant), [0, 1, 2].map(|n| (&*keys[n], cost(n))))
         };
         store(&t, [job(0, "w", &|_| 10)]).await;
-        assert_eq!(started_after(&t, &a, 0).await, [base]);
+        assert_eq!(numbers(&run(&t, &a, slots).await), [base]);
         for ((n, tenant), costliest) in (1..).zip(["x", "z", "y"]).zip(order) {
             store(&t, [job(n, tenant, &|key| if key == costliest { 8 } else { 6 })]).await;
         }
-        // Each key needs 20 s to gain the tokens of all three jobs.
+        for _ in 0..3 {
+            assert_eq!(numbers(&run(&t, &a, slots).await), NONE);
+        }
         let mut started = Vec::new();
-        for _ in 0..100 {
-            t.clock.advance(SECOND / 4);
+        for _ in 0..12 {
+            t.clock.advance(pause);
             started.extend(run(&t, &a, slots).await);
         }
         assert_eq!(numbers(&started), [base + 1, base + 2, base + 3], "{order:?}, {slots} slots");
