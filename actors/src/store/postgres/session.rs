@@ -171,8 +171,8 @@ impl PgSession {
 
     /// Returns the deadline of a call for queued requests that have the deadlines `own`.
     ///
-    /// A backlog fails no request while the server works through it. During an outage, the time in
-    /// the queue counts, or each call's wait would add to the waits of all calls behind it.
+    /// Normally the timeout starts with the call, so that a long queue does not fail requests.
+    /// During an outage it includes the time in the queue, or the calls would time out in turn.
     pub(super) fn deadline_for(&self, own: impl IntoIterator<Item = Instant>) -> Instant {
         self.outage.as_ref().and_then(|_| own.into_iter().max()).unwrap_or_else(|| self.deadline())
     }

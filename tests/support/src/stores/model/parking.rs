@@ -90,8 +90,8 @@ pub(super) async fn claim_alike(
 /// A key may also be saving for a job whose tokens an unstarted claim has reserved, so such claims are
 /// ended. Their jobs are cancelled, because claiming them again would be no progress.
 ///
-/// The node needs jobs by then. Otherwise it takes one that is reserved for another node only while
-/// several tenants wait, and that depends on which jobs are parked.
+/// The repeated claims say that the node needs jobs. A node that needs none takes another node's
+/// reserved job only while several tenants wait, and that depends on which jobs are parked.
 async fn catches_up(t: &Subject, m: &ClaimDue) -> bool {
     let mut m = m.clone();
     if let Some(reserve) = &mut Arc::make_mut(&mut m.except).reserve {
