@@ -17,6 +17,7 @@ use meshwork_protocol::store::*;
 
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
 
@@ -76,6 +77,28 @@ async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
     for error in errors.expect("each request has waited only once").into_iter().flatten() {
         assert!(error.as_ref().is_some_and(StoreError::is_retryable), "{error:?}");
     }
+}
+
+#[test_macros::actix]
+async fn timeout_of_a_slow_read_does_not_fail_the_insert_queued_behind_it() {
+    let t = Subject::postgres().await;
+    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
+    options.busy_wait = Duration::from_secs(10);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    let holder = client(&t).await;
+    holder.batch_execute("BEGIN; LOCK TABLE meshwork.job_states").await.unwrap();
+    let count = store.call(CountJobs);
+    let waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+    eventually("the read waits", async || !holder.query(waiting, &[]).await.unwrap().is_empty())
+        .await;
+    // An insert of this size shares the connection of slow reads.
+    let jobs = (0..1_000).map(|n| unclaimed(spec(n), "a")).collect();
+    let inserted = store.call(Insert { owner: a, jobs });
+    let error = count.await.unwrap_err().to_string();
+    assert!(error.contains("no response within"), "{error}");
+    holder.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(inserted.await.map(|outcomes| outcomes.len()), Ok(1_000));
 }
 
 #[test_macros::actix]

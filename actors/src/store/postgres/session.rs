@@ -142,6 +142,8 @@ pub(super) struct PgSession {
     failures: u32,
     /// The last failure, and the end of the backoff after it.
     outage: Option<(StoreError, Instant)>,
+    /// The first deadline that [`Self::deadline_for`] has granted since the server last responded.
+    unanswered: Option<Instant>,
     has_warned: bool,
     /// The pruning cursor of each job state. Without it, each batch would scan all index entries
     /// deleted since the last vacuum, and a large table is rarely vacuumed.
@@ -157,6 +159,7 @@ impl PgSession {
             login: BackgroundLogin::default(),
             failures: 0,
             outage: None,
+            unanswered: None,
             has_warned: false,
             pruned_ms: HashMap::new(),
         };
@@ -171,10 +174,11 @@ impl PgSession {
 
     /// Returns the deadline of a call for queued requests that have the deadlines `own`.
     ///
-    /// Normally the timeout starts with the call, so that a long queue does not fail requests.
-    /// During an outage it includes the time in the queue, or the calls would time out in turn.
-    pub(super) fn deadline_for(&self, own: impl IntoIterator<Item = Instant>) -> Instant {
-        self.outage.as_ref().and_then(|_| own.into_iter().max()).unwrap_or_else(|| self.deadline())
+    /// The timeout starts with the call, so that a long queue does not fail requests. Until the server
+    /// responds, later calls get no more time than their requests have left, or they would time out in turn.
+    pub(super) fn deadline_for(&mut self, own: impl IntoIterator<Item = Instant>) -> Instant {
+        let fresh = self.deadline();
+        own.into_iter().fold(*self.unanswered.get_or_insert(fresh), Instant::max)
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -412,7 +416,7 @@ impl PgSession {
 
     /// Completes an attempt that the server has answered. Returns `false` if it has to be repeated.
     fn confirm(&mut self) -> bool {
-        (self.failures, self.outage) = (0, None);
+        (self.failures, self.outage, self.unanswered) = (0, None, None);
         if std::mem::take(&mut self.has_warned) {
             tracing::info!(database = %self.database.options(), "the database connection is restored");
         }
@@ -469,6 +473,7 @@ impl PgSession {
             return Ok(());
         }
 
+        self.unanswered = None;
         self.roll_back(tries.deadline).await;
         if let Some(conn) = &mut self.conn {
             match code.as_ref().map(SqlState::code) {
