@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::job::{Claim, JobState, Permit};
+use meshwork_protocol::job::{Claim, ClaimedJob, JobState, Permit};
 use meshwork_protocol::store::limits::bounds::WAKE_FALLBACK_MS;
 use meshwork_protocol::store::limits::pauses::Pause;
 use meshwork_protocol::store::limits::rules::{LimitScope, LimitStatus};
@@ -70,8 +70,14 @@ pub(super) async fn claim_alike(
         return None;
     }
     if has_costs && got != expected && got.is_ok() && expected.is_ok() {
-        for (t, _) in [(model, &expected), (subject, &got)].iter().filter(|it| !has_jobs(it.1)) {
-            assert!(catches_up(t, &m).await, "{got:?} differs from {expected:?}, to {m:?}");
+        let (behind, ahead, jobs) =
+            if has_jobs(&got) { (model, subject, &got) } else { (subject, model, &expected) };
+        if !has_jobs(&got) || !has_jobs(&expected) {
+            let again = repeat_of(&m, ahead, jobs.as_ref().unwrap()).await;
+            assert!(
+                catches_up(behind, &again).await,
+                "{got:?} differs from {expected:?}, to {m:?}"
+            );
         }
         return None;
     }
@@ -84,19 +90,30 @@ pub(super) async fn claim_alike(
     Some(expected.iter().flatten().map(|job| (job.claim(), m.owner.clone())).collect())
 }
 
+/// Returns the claim with which the other store must catch up, after `t` has answered `m` with `jobs`.
+///
+/// If all these jobs are reserved for other nodes, the claim says that its node needs jobs. A node that needs
+/// none takes reserved jobs only while several tenants wait, and that depends on which jobs are parked.
+async fn repeat_of(m: &ClaimDue, t: &Subject, jobs: &[ClaimedJob]) -> ClaimDue {
+    let mut again = m.clone();
+    for job in jobs {
+        let record = ask(&t.store, ReadJob { job: job.spec.id }).await.unwrap().unwrap();
+        if job.spec.key.is_none() || record.affinity == m.owner.node {
+            return again;
+        }
+    }
+    if let Some(reserve) = &mut Arc::make_mut(&mut again.except).reserve {
+        reserve.need = m.max;
+    }
+    again
+}
+
 /// Returns `true` if a store that has claimed nothing, unlike the other store, soon claims a job. A
 /// claim may only have moved jobs from one of their keys to another.
 ///
 /// A key may also be saving for a job whose tokens an unstarted claim has reserved, so such claims are
 /// ended. Their jobs are cancelled, because claiming them again would be no progress.
-///
-/// The repeated claims say that the node needs jobs. A node that needs none takes another node's
-/// reserved job only while several tenants wait, and that depends on which jobs are parked.
 async fn catches_up(t: &Subject, m: &ClaimDue) -> bool {
-    let mut m = m.clone();
-    if let Some(reserve) = &mut Arc::make_mut(&mut m.except).reserve {
-        reserve.need = m.max;
-    }
     let mut rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
     rows.retain(|row| row.state == JobState::Claimed);
     ask(&t.store, Cancel { jobs: rows.iter().map(|row| row.id).collect() }).await.unwrap();
