@@ -171,12 +171,13 @@ fn thief(n: u8) -> Owner {
 }
 
 impl Model {
-    fn new(capacity: usize, has_limits: bool) -> Self {
+    fn new(capacity: usize, has_limits: bool, queue_slots: Option<u32>) -> Self {
         let config = DequeConfig { capacity, max_steal_batch: 4, ..DequeConfig::default() };
         let options = [TenantOptions::new().concurrency(2), TenantOptions::new().weight(3)];
         let named = (0..).map(tenant).zip(options).filter(|_| has_limits).collect();
         let sharing = Sharing {
             tenants: TenantOptionsMap { named, ..TenantOptionsMap::default() },
+            queues: queue_slots.map(|slots| (None, slots)).into_iter().collect(),
             ..Sharing::default()
         };
         let (configs, here) = ((config, PollConfig::default()), handlers(&["digest"]));
@@ -530,7 +531,8 @@ impl Model {
                 let was =
                     self.location.insert(run.job.spec.id, (JobLocation::Executor, run.job.token));
                 assert_eq!(was, Some((JobLocation::Deque, run.job.token)), "its token is not held");
-                assert!(run.has_credit || run.is_urgent || run.job.started_in.is_some());
+                let needs_no_credit = run.is_urgent || run.is_contended;
+                assert!(run.has_credit || needs_no_credit || run.job.started_in.is_some());
                 self.credits -= usize::from(run.has_credit);
                 self.executor.push(run);
             }
@@ -630,8 +632,9 @@ proptest! {
         ops in prop::collection::vec(op(), 1..120),
         capacity in 1usize..20,
         has_limits in any::<bool>(),
+        queue_slots in prop::option::of(1u32..4),
     ) {
-        let mut model = Model::new(capacity, has_limits);
+        let mut model = Model::new(capacity, has_limits, queue_slots);
         model.check();
         for op in ops {
             model.step(op);
@@ -657,7 +660,7 @@ proptest! {
 
 #[test]
 fn generated_operations_cover_every_kind_of_dispatcher_input() {
-    let (mut model, mut runner) = (Model::new(8, true), TestRunner::deterministic());
+    let (mut model, mut runner) = (Model::new(8, true, None), TestRunner::deterministic());
     for _ in 0..2_000 {
         model.step(op().new_tree(&mut runner).unwrap().current());
         model.follow();
