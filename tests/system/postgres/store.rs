@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions};
+use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::progress::Progress;
 use meshwork_protocol::job::{Due, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::store::bounds::SETTLE_MAX;
@@ -16,6 +18,7 @@ use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use meshwork_test_support::postgres::Server;
+use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
@@ -56,20 +59,14 @@ async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
     }
 }
 
-#[test_macros::actix]
-async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
-    let server = Server::start(false);
-    let mut options = PostgresOptions::new(&server.url("postgres")).unwrap();
-    options.busy_wait = Duration::from_secs(3);
-    let store = connect(options).await.unwrap();
-    let [a] = register(&store, ["a"]).await;
-    server.stop(false);
+/// Sends 90 requests to a store whose server is unreachable, and whose `busy_wait` is 3 s.
+async fn assert_queued_requests_wait_once(store: &StoreHandle, a: Owner) {
     // No two claims share a call to the server, and neither do the inserts of two nodes.
     let claim = ClaimDue { owner: a, max: 9, start: 0, except: Default::default() };
     let requests = (0..30).map(async |n| {
         let jobs = vec![unclaimed(spec(n), "a")];
-        let insert = ask(&store, Insert { owner: owner(&format!("n{n}"), 0), jobs });
-        let others = join(ask(&store, claim.clone()), ask(&store, signal(n, "s", n)));
+        let insert = ask(store, Insert { owner: owner(&format!("n{n}"), 0), jobs });
+        let others = join(ask(store, claim.clone()), ask(store, signal(n, "s", n)));
         let (inserted, (claimed, posted)) = join(insert, others).await;
         [inserted.err(), claimed.err(), posted.err()]
     });
@@ -80,25 +77,44 @@ async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
 }
 
 #[test_macros::actix]
-async fn timeout_of_a_slow_read_does_not_fail_the_insert_queued_behind_it() {
-    let t = Subject::postgres().await;
-    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
+async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
+    let server = Server::start(false);
+    let mut options = PostgresOptions::new(&server.url("postgres")).unwrap();
+    options.busy_wait = Duration::from_secs(3);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    server.stop(false);
+    assert_queued_requests_wait_once(&store, a).await;
+}
+
+#[test_macros::actix]
+async fn unanswered_read_does_not_fail_the_insert_queued_behind_it() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
     options.busy_wait = Duration::from_secs(10);
     let store = connect(options).await.unwrap();
     let [a] = register(&store, ["a"]).await;
-    let holder = client(&t).await;
-    holder.batch_execute("BEGIN; LOCK TABLE meshwork.job_states").await.unwrap();
-    let count = store.call(CountJobs);
-    let waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
-    eventually("the read waits", async || !holder.query(waiting, &[]).await.unwrap().is_empty())
-        .await;
     // An insert of this size shares the connection of slow reads.
     let jobs = (0..1_000).map(|n| unclaimed(spec(n), "a")).collect();
-    let inserted = store.call(Insert { owner: a, jobs });
+    ask(&store, CountJobs).await.unwrap();
+    proxy.lose("READ ONLY", Loss::Silent);
+    let count = store.call(CountJobs);
+    eventually("the read is lost", async || proxy.has_lost()).await;
+    let inserted = ask(&store, Insert { owner: a, jobs }).await;
+    assert_eq!(inserted.map(|outcomes| outcomes.len()), Ok(1_000));
     let error = count.await.unwrap_err().to_string();
     assert!(error.contains("no response within"), "{error}");
-    holder.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(inserted.await.map(|outcomes| outcomes.len()), Ok(1_000));
+}
+
+#[test_macros::actix]
+async fn waits_of_queued_requests_do_not_add_up_while_the_network_drops_packets() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
+    options.busy_wait = Duration::from_secs(3);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    proxy.fall_silent();
+    assert_queued_requests_wait_once(&store, a).await;
 }
 
 #[test_macros::actix]

@@ -23,6 +23,8 @@ pub enum Loss {
     Reply,
     /// Like `Reply`, and no connection is accepted until [`Proxy::recover`] is called.
     ReplyAndServer,
+    /// The request never reaches the server, and the connection stays open.
+    Silent,
 }
 
 #[derive(Default)]
@@ -87,6 +89,11 @@ impl Proxy {
         assert_eq!(pending, None, "the last loss happened");
     }
 
+    /// Returns `true` once the last loss has happened.
+    pub fn has_lost(&self) -> bool {
+        self.state.armed.lock().unwrap().is_none()
+    }
+
     /// Accepts connections again after [`Loss::ReplyAndServer`].
     pub fn recover(&self) {
         self.state.is_down.store(false, SeqCst);
@@ -97,9 +104,14 @@ impl Proxy {
         self.state.network.send_modify(|network| network.era += 1);
     }
 
+    /// Forwards nothing from now on.
+    pub fn fall_silent(&self) {
+        self.state.network.send_modify(|network| network.is_silent = true);
+    }
+
     /// Forwards nothing for `time`, and then closes all connections. Blocks the calling thread.
     pub fn silence(&self, time: Duration) {
-        self.state.network.send_modify(|network| network.is_silent = true);
+        self.fall_silent();
         thread::sleep(time);
         self.state.network.send_modify(|it| *it = Network { era: it.era + 1, is_silent: false });
     }
@@ -133,6 +145,9 @@ async fn forward(mut client: TcpStream, server: u16, state: Arc<State>) {
             state.until(|network| !network.is_silent).await;
             state.requests.fetch_add(1, SeqCst);
             lost.set(state.take_loss(bytes).or(lost.get()));
+            if lost.get() == Some(Loss::Silent) {
+                continue;
+            }
             if lost.get() == Some(Loss::Request) || to_server.write_all(bytes).await.is_err() {
                 break;
             }
