@@ -70,10 +70,9 @@ pub(super) async fn claim_alike(
         return None;
     }
     if has_costs && got != expected && got.is_ok() && expected.is_ok() {
-        let (behind, ahead, jobs) =
-            if has_jobs(&got) { (model, subject, &got) } else { (subject, model, &expected) };
+        let (behind, jobs) = if has_jobs(&got) { (model, &got) } else { (subject, &expected) };
         if !has_jobs(&got) || !has_jobs(&expected) {
-            let again = repeat_of(&m, ahead, jobs.as_ref().unwrap()).await;
+            let again = repeat_of(&m, behind, jobs.as_ref().unwrap()).await;
             assert!(
                 catches_up(behind, &again).await,
                 "{got:?} differs from {expected:?}, to {m:?}"
@@ -90,9 +89,9 @@ pub(super) async fn claim_alike(
     Some(expected.iter().flatten().map(|job| (job.claim(), m.owner.clone())).collect())
 }
 
-/// Returns the claim with which the other store must catch up, after `t` has answered `m` with `jobs`.
+/// Returns the claim with which `t` must catch up, after the other store has answered `m` with `jobs`.
 ///
-/// If all these jobs are reserved for other nodes, the claim says that its node needs jobs. A node that needs
+/// If `t` reserves all these jobs for other nodes, the claim says that its node needs jobs. A node that needs
 /// none takes reserved jobs only while several tenants wait, and that depends on which jobs are parked.
 async fn repeat_of(m: &ClaimDue, t: &Subject, jobs: &[ClaimedJob]) -> ClaimDue {
     let mut again = m.clone();
