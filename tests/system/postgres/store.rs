@@ -59,7 +59,7 @@ async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
     }
 }
 
-/// Sends 90 requests to a store whose server is unreachable, and whose `busy_wait` is 3 s.
+/// Sends 90 requests to a store whose database is unavailable, and whose `busy_wait` is 3 s.
 async fn assert_queued_requests_wait_once(store: &StoreHandle, a: Owner) {
     // No two claims share a call to the server, and neither do the inserts of two nodes.
     let claim = ClaimDue { owner: a, max: 9, start: 0, except: Default::default() };
@@ -95,7 +95,9 @@ async fn unanswered_read_does_not_fail_the_insert_queued_behind_it() {
     let store = connect(options).await.unwrap();
     let [a] = register(&store, ["a"]).await;
     // An insert of this size shares the connection of slow reads.
-    let jobs = (0..1_000).map(|n| unclaimed(spec(n), "a")).collect();
+    let [earlier, jobs] =
+        [0, 1_000].map(|first| (first..first + 1_000).map(|n| unclaimed(spec(n), "a")).collect());
+    insert(&store, &a, earlier).await;
     ask(&store, CountJobs).await.unwrap();
     proxy.lose("READ ONLY", Loss::Silent);
     let count = store.call(CountJobs);
@@ -113,7 +115,21 @@ async fn waits_of_queued_requests_do_not_add_up_while_the_network_drops_packets(
     options.busy_wait = Duration::from_secs(3);
     let store = connect(options).await.unwrap();
     let [a] = register(&store, ["a"]).await;
+    // Open the connection for jobs, so that a request is lost and not only a login.
+    claim_due(&store, &a, 1).await;
     proxy.fall_silent();
+    assert_queued_requests_wait_once(&store, a).await;
+}
+
+#[test_macros::actix]
+async fn waits_of_queued_requests_do_not_add_up_while_the_tables_are_locked() {
+    let t = Subject::postgres().await;
+    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
+    options.busy_wait = Duration::from_secs(3);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    let holder = client(&t).await;
+    holder.batch_execute("BEGIN; LOCK TABLE meshwork.jobs, meshwork.job_states").await.unwrap();
     assert_queued_requests_wait_once(&store, a).await;
 }
 

@@ -142,7 +142,8 @@ pub(super) struct PgSession {
     failures: u32,
     /// The last failure, and the end of the backoff after it.
     outage: Option<(StoreError, Instant)>,
-    /// The first deadline that [`Self::deadline_for`] has granted since the server last responded.
+    /// The first deadline that [`Self::deadline_for`] has granted since the server last responded. A lock
+    /// timeout does not count as a response.
     unanswered: Option<Instant>,
     has_warned: bool,
     /// The pruning cursor of each job state. Without it, each batch would scan all index entries
@@ -473,7 +474,9 @@ impl PgSession {
             return Ok(());
         }
 
-        self.unanswered = None;
+        if !tries.hit_lock_timeout {
+            self.unanswered = None;
+        }
         self.roll_back(tries.deadline).await;
         if let Some(conn) = &mut self.conn {
             match code.as_ref().map(SqlState::code) {
