@@ -88,6 +88,33 @@ async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
 }
 
 #[test_macros::actix]
+async fn waits_of_large_inserts_do_not_add_up_on_a_busy_node_during_an_outage() {
+    let server = Server::start(false);
+    let (store, _notices) = open_for_node(&server.url("postgres"), "a").await;
+    let [a] = register(&store, ["a"]).await;
+    server.stop(false);
+    let request = |count| {
+        let jobs = (0..count).map(|n| unclaimed(spec(n), "a")).collect();
+        Insert { owner: a.clone(), jobs }
+    };
+    let small = async {
+        for _ in 0..150 {
+            store.insert.tell(request(1));
+            actix_rt::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    // No two of these fit in one batch.
+    let large = join_all((0..12).map(|_| store.call(request(2_100))));
+    let replies = tokio::select! {
+        replies = large => replies,
+        () = small => panic!("the inserts have waited in turn"),
+    };
+    for reply in replies {
+        assert!(reply.as_ref().is_err_and(StoreError::is_retryable), "{reply:?}");
+    }
+}
+
+#[test_macros::actix]
 async fn unanswered_read_does_not_fail_the_insert_queued_behind_it() {
     let proxy = Proxy::start(SERVER.port()).await;
     let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();

@@ -46,7 +46,7 @@ pub(super) struct Post {
     /// The cheapest SQL function call that can execute the request.
     call: &'static str,
     pub(super) account: Option<Account>,
-    deadline: Instant,
+    pub(super) deadline: Instant,
     reads_steps: bool,
     json: String,
     claimant: Option<Claimant>,

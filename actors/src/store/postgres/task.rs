@@ -32,6 +32,8 @@ pub(super) trait AnyTask: Send {
     fn serve(self: Box<Self>, session: &mut PgSession) -> LocalBoxFuture<'_, ()>;
 
     fn fail(self: Box<Self>, error: StoreError);
+
+    fn deadline(&self) -> Instant;
 }
 
 impl<T: Task> AnyTask for PendingRequest<T> {
@@ -41,6 +43,10 @@ impl<T: Task> AnyTask for PendingRequest<T> {
 
     fn fail(self: Box<Self>, error: StoreError) {
         self.answer(Err(error));
+    }
+
+    fn deadline(&self) -> Instant {
+        self.deadline
     }
 }
 

@@ -46,6 +46,19 @@ pub(super) enum WorkItem {
     Task(Box<dyn AnyTask>),
 }
 
+impl WorkItem {
+    fn has_expired(&self, now: Instant) -> bool {
+        match self {
+            Self::Change(change) => change.deadline() <= now,
+            Self::Signal(parts) => parts.iter().all(|part| part.deadline() <= now),
+            Self::Probe(probe) => probe.asked.deadline <= now,
+            Self::Post(post) => post.deadline <= now,
+            Self::Output(asked) => asked.deadline <= now,
+            Self::Task(task) => task.deadline() <= now,
+        }
+    }
+}
+
 impl QueuedRequest for WorkItem {
     fn fail(self, error: StoreError) {
         match self {
@@ -201,10 +214,7 @@ impl ConnectionWorker {
                 && !batch.is_empty()
                 && self.session.must_borrow().await
             {
-                let (done, finished) = oneshot::channel();
-                // The callers of a dropped batch see that the store has stopped.
-                drop(lender.send((batch, done)).await);
-                finished.await.unwrap_or_default();
+                self.borrow(lender, batch).await;
             } else {
                 self.run(batch).await;
             }
@@ -216,6 +226,21 @@ impl ConnectionWorker {
                 closers.into_iter().for_each(|closer| closer.send(()).unwrap_or_default());
                 return;
             }
+        }
+    }
+
+    /// Runs `batch` on the connection for jobs.
+    async fn borrow(&self, lender: &mpsc::Sender<BorrowingBatch>, mut batch: Vec<WorkItem>) {
+        if let Err(error) = self.session.database.jobs_connection().borrow().clone() {
+            // Each batch would wait for one of the lender's own to time out, so the waits would add up.
+            let now = Instant::now();
+            batch.extract_if(.., |it| it.has_expired(now)).for_each(|it| it.fail(error.clone()));
+        }
+        if !batch.is_empty() {
+            let (done, finished) = oneshot::channel();
+            // The callers of a dropped batch see that the store has stopped.
+            drop(lender.send((batch, done)).await);
+            finished.await.unwrap_or_default();
         }
     }
 

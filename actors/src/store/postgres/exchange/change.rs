@@ -41,7 +41,7 @@ impl ExchangeRequest {
         }
     }
 
-    pub(super) fn deadline(&self) -> Instant {
+    pub(in super::super) fn deadline(&self) -> Instant {
         match self {
             Self::Insert(asked) => asked.deadline,
             Self::ClaimDue(asked) => asked.deadline,
