@@ -23,6 +23,7 @@ use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
 use super::fixtures::*;
+use super::lost_replies::EXCHANGE;
 
 #[test_macros::actix]
 async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
@@ -112,6 +113,23 @@ async fn waits_of_large_inserts_do_not_add_up_on_a_busy_node_during_an_outage() 
     for reply in replies {
         assert!(reply.as_ref().is_err_and(StoreError::is_retryable), "{reply:?}");
     }
+}
+
+#[test_macros::actix]
+async fn unanswered_claim_does_not_fail_the_insert_queued_behind_it() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let mut options = PostgresOptions::new(&proxy.url(&database(&SERVER))).unwrap();
+    options.busy_wait = Duration::from_secs(25);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    claim_due(&store, &a, 1).await;
+    proxy.lose(EXCHANGE, Loss::Silent);
+    let claim =
+        store.call(ClaimDue { owner: a.clone(), max: 9, start: 0, except: Default::default() });
+    eventually("the claim is lost", async || proxy.has_lost()).await;
+    assert_eq!(insert(&store, &a, vec![unclaimed(spec(1), "a")]).await.len(), 1);
+    let error = claim.await.unwrap_err().to_string();
+    assert!(error.contains("no response within"), "{error}");
 }
 
 #[test_macros::actix]

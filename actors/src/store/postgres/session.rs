@@ -142,8 +142,7 @@ pub(super) struct PgSession {
     failures: u32,
     /// The last failure, and the end of the backoff after it.
     outage: Option<(StoreError, Instant)>,
-    /// The first deadline that [`Self::deadline_for`] has granted since the server last responded. A lock
-    /// timeout does not count as a response.
+    /// The deadline that calls share until the server responds. A lock timeout does not count as a response.
     unanswered: Option<Instant>,
     has_warned: bool,
     /// The pruning cursor of each job state. Without it, each batch would scan all index entries
@@ -176,10 +175,17 @@ impl PgSession {
     /// Returns the deadline of a call for queued requests that have the deadlines `own`.
     ///
     /// The timeout starts with the call, so that a long queue does not fail requests. Until the server
-    /// responds, later calls get no more time than their requests have left, or they would time out in turn.
+    /// responds, later calls share a deadline, or they would time out in turn. It is a little later than the
+    /// first call's, so that one lost or blocked call does not fail the next.
     pub(super) fn deadline_for(&mut self, own: impl IntoIterator<Item = Instant>) -> Instant {
-        let fresh = self.deadline();
-        own.into_iter().fold(*self.unanswered.get_or_insert(fresh), Instant::max)
+        let (fresh, grace) = (self.deadline(), self.database.options().busy_wait / 5);
+        let shared = *self.unanswered.get_or_insert(fresh + grace);
+        own.into_iter().fold(shared.min(fresh), Instant::max)
+    }
+
+    /// Gives the next call a whole `busy_wait`.
+    pub(super) fn renew_deadline(&mut self) {
+        self.unanswered = None;
     }
 
     pub(super) fn is_connected(&self) -> bool {

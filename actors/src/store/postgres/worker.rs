@@ -297,6 +297,8 @@ impl ConnectionWorker {
             let reason = "timed out waiting for a lock that another transaction holds";
             return asked.answer(Err(self.session.database.failed(reason)));
         }
+        // The probe must outlast its lock timeout, or a locked key would look like a lost connection.
+        self.session.renew_deadline();
         let changes = vec![ExchangeRequest::Insert(asked)];
         if let Some(asked) = exchange(&mut self.session, changes, self.role.lock_wait()).await.pop()
         {

@@ -56,7 +56,7 @@ impl Task for StartAndSignal {
             let call = query!(POST, conn.database.epoch(), lock_ms, &*self.0);
             Ok(conn.call(call).await?.try_get::<_, Vec<String>>(0)?)
         };
-        let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline_for([deadline]));
+        let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline());
         tries.fails_on_lock_timeout = true;
         match session.run(&mut tries, call).await {
             Ok(replies) => read_reply(replies.first().map_or("", String::as_str)).map(Some),
