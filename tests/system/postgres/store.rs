@@ -89,6 +89,33 @@ async fn waits_of_queued_requests_do_not_add_up_during_an_outage() {
 }
 
 #[test_macros::actix]
+async fn waits_of_blocked_inserts_do_not_add_up_behind_blocked_reads() {
+    let t = Subject::postgres().await;
+    let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
+    options.busy_wait = Duration::from_secs(3);
+    let store = connect(options).await.unwrap();
+    let [a] = register(&store, ["a"]).await;
+    let request = |n| Insert { owner: a.clone(), jobs: vec![unclaimed(spec(n), "a")] };
+    // Prepare the statements, so that the later inserts end in a lock timeout and are retried.
+    join_all((0..2).map(|n| store.call(request(n)))).await;
+    let holder = client(&t).await;
+    holder.batch_execute("BEGIN; LOCK TABLE meshwork.jobs, meshwork.job_states").await.unwrap();
+    // These reads occupy the connection on which blocked inserts are retried.
+    let reads = async {
+        for _ in 0..10 {
+            ask(&store, Lookup { jobs: vec![id(0)] }).await.unwrap_err();
+        }
+    };
+    let replies = tokio::select! {
+        replies = join_all((2..32).map(|n| store.call(request(n)))) => replies,
+        () = reads => panic!("the inserts have waited in turn"),
+    };
+    for reply in replies {
+        assert!(reply.as_ref().is_err_and(StoreError::is_retryable), "{reply:?}");
+    }
+}
+
+#[test_macros::actix]
 async fn waits_of_large_inserts_do_not_add_up_on_a_busy_node_during_an_outage() {
     let server = Server::start(false);
     let (store, _notices) = open_for_node(&server.url("postgres"), "a").await;

@@ -32,6 +32,8 @@ use crate::runtime::task::spawn;
 /// The maximum number of attempts for a transaction that the server aborts because of a conflict.
 const CONFLICTS_MAX: u32 = 8;
 
+pub(super) const LOCK_TIMEOUT: &str = "timed out waiting for a lock that another transaction holds";
+
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionRole {
@@ -555,9 +557,7 @@ impl PgSession {
             Some(code) if is_missing(code) => {
                 StoreError::Gone(format!("{options} no longer contains the meshwork schema"))
             }
-            Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                database.failed("timed out waiting for a lock that another transaction holds")
-            }
+            Some(&SqlState::LOCK_NOT_AVAILABLE) => database.failed(LOCK_TIMEOUT),
             // These error classes mean that a value is invalid or exceeds a limit of the server.
             Some(code) if ["22", "54"].iter().any(|class| code.code().starts_with(class)) => {
                 StoreError::Unusable(format!("PostgreSQL rejected a value: {}", explain(&error)))

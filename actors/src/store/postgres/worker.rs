@@ -20,7 +20,7 @@ use super::jobs::blocked::{BlockedInserts, InsertProbe};
 use super::jobs::output::send_output;
 use super::posts::{Post, send_posts};
 use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
-use super::session::{ConnectionRole, PgSession};
+use super::session::{ConnectionRole, LOCK_TIMEOUT, PgSession};
 use super::task::AnyTask;
 use crate::runtime::task::spawn;
 
@@ -294,8 +294,7 @@ impl ConnectionWorker {
 
     async fn probe(&mut self, InsertProbe { asked, again }: InsertProbe) {
         if Instant::now() >= asked.deadline {
-            let reason = "timed out waiting for a lock that another transaction holds";
-            return asked.answer(Err(self.session.database.failed(reason)));
+            return asked.answer(Err(self.session.database.failed(LOCK_TIMEOUT)));
         }
         // The probe must outlast its lock timeout, or a locked key would look like a lost connection.
         self.session.renew_deadline();

@@ -23,7 +23,9 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::request_queue::PendingRequest;
 use crate::store::postgres::rows::{RowError, millis, uuid};
-use crate::store::postgres::session::{AccessMode, ConnectionRole, PgSession, RetryState};
+use crate::store::postgres::session::{
+    AccessMode, ConnectionRole, LOCK_TIMEOUT, PgSession, RetryState,
+};
 use crate::store::postgres::task::Task;
 use crate::store::postgres::worker::{RequestQueues, WorkItem};
 use crate::store::reply;
@@ -48,8 +50,7 @@ impl Request for StartAndSignal {
 impl Task for StartAndSignal {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Option<Posted>> {
         if Instant::now() >= deadline {
-            let reason = "timed out waiting for a lock that another transaction holds";
-            return Err(session.database.failed(reason));
+            return Err(session.database.failed(LOCK_TIMEOUT));
         }
         let lock_ms = i32::try_from(millis(KEY_LOCK_WAIT)).unwrap_or(i32::MAX);
         let call = async |conn: &PgConnection, _| {
@@ -109,7 +110,7 @@ async fn start(
         );
         posted.await.unwrap_or(Err(StoreError::Stopped)).transpose()
     };
-    queues.blocked.poll(attempt).await
+    queues.blocked.poll(asked.deadline, attempt).await?
 }
 
 /// Selects unread signals. Omits duplicates of an already received signal, because they are never

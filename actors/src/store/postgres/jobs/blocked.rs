@@ -11,12 +11,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use actix_rt::time::{Instant, sleep};
-use meshwork_protocol::store::Insert;
+use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
 use crate::store::postgres::bounds::{KEY_LOCK_WAIT, LOCK_WAIT};
 use crate::store::postgres::request_queue::PendingRequest;
+use crate::store::postgres::session::LOCK_TIMEOUT;
 
 /// A retry of a blocked insert. If the insert is still blocked, it is sent back through `again`.
 pub(crate) struct InsertProbe {
@@ -76,7 +77,11 @@ impl BlockedInserts {
             }
             asked.is_none().then_some(())
         };
-        self.poll(probe).await;
+        if let Err(error) = self.poll(deadline, probe).await
+            && let Some(asked) = asked
+        {
+            asked.answer(Err(error));
+        }
         if Instant::now() < deadline {
             *is_free = true;
             self.wait_queues.lock().unwrap_or_else(PoisonError::into_inner).remove(&keys);
@@ -84,14 +89,22 @@ impl BlockedInserts {
         None
     }
 
-    /// Repeats an attempt that may be blocked, until it returns a value.
-    pub(crate) async fn poll<T>(&self, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    /// Repeats an attempt that may be blocked, until it returns a value or `deadline` passes.
+    pub(crate) async fn poll<T>(
+        &self,
+        deadline: Instant,
+        mut attempt: impl AsyncFnMut() -> Option<T>,
+    ) -> StoreResult<T> {
         let mut tries = 0;
         loop {
             let pacer = if tries == 0 { &self.first_tries } else { &self.later_tries };
             let (probing, began) = (pacer.lock().await, Instant::now());
+            // An attempt would hold the pacer while it waits for the connection, so the waits would add up.
+            if began >= deadline {
+                return Err(StoreError::Failed(LOCK_TIMEOUT.into()));
+            }
             if let Some(value) = attempt().await {
-                return value;
+                return Ok(value);
             }
             sleep(3 * began.elapsed().min(LOCK_WAIT)).await;
             drop(probing);
