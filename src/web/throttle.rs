@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use actix_web::http::StatusCode;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::Mutex;
 
@@ -20,28 +21,45 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A queue of reads, which run one at a time.
 #[derive(Default)]
-pub(super) struct ReadThrottle {
+pub(super) struct ReadThrottle(Arc<Mutex<LastRead>>);
+
+#[derive(Default)]
+struct LastRead {
     /// The earliest start of the next read. `None` before the first read.
-    earliest_start: Arc<Mutex<Option<Instant>>>,
+    earliest_start: Option<Instant>,
+    /// The start and the error of the last read, if the store has failed it.
+    failure: Option<(Instant, ApiError)>,
 }
 
 impl ReadThrottle {
     /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
     /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
+    ///
+    /// If the store fails a read, those that have waited since before its start get the same error.
+    /// In an outage, they would otherwise time out in turn.
     pub(super) async fn run<T: 'static>(
         &self,
         pause_max: Option<Duration>,
         read: impl Future<Output = Result<T, ApiError>> + 'static,
     ) -> Result<T, ApiError> {
-        let mut earliest_start = self.earliest_start.clone().lock_owned().await;
-        if let Some(at) = earliest_start.filter(|at| *at > Instant::now()) {
+        let arrived = Instant::now();
+        let mut last = self.0.clone().lock_owned().await;
+        if let Some((_, error)) = last.failure.as_ref().filter(|(started, _)| arrived < *started) {
+            return Err(error.clone());
+        }
+        if let Some(at) = last.earliest_start.filter(|at| *at > Instant::now()) {
             actix_rt::time::sleep_until(at.into()).await;
         }
         let task = actix_rt::spawn(async move {
             let started = Instant::now();
             let answer = read.await;
-            *earliest_start =
-                Some(next_start(*earliest_start, started, started.elapsed(), pause_max));
+            let next = next_start(last.earliest_start, started, started.elapsed(), pause_max);
+            let error =
+                answer.as_ref().err().filter(|it| it.status == StatusCode::SERVICE_UNAVAILABLE);
+            *last = LastRead {
+                earliest_start: Some(next),
+                failure: error.map(|it| (started, it.clone())),
+            };
             answer
         });
         task.await.unwrap_or_else(|_| Err(StoreError::Stopped.into()))
@@ -82,6 +100,28 @@ mod tests {
         };
         assert_eq!(pauses_ms(SAVED_MAX), [0, 0, 0, 500, 1_500]);
         assert_eq!(pauses_ms(Duration::from_secs(3_600)), [0, 0, 0, 500, 1_500]);
+    }
+
+    #[test]
+    fn only_a_failure_of_the_store_fails_the_reads_that_were_waiting() {
+        actix_rt::System::new().block_on(async {
+            let errors =
+                [(ApiError::unavailable("down"), false), (ApiError::conflict("bad"), true)];
+            for (error, runs_next) in errors {
+                let throttle = ReadThrottle::default();
+                let read = |answer: Result<(), ApiError>| {
+                    throttle.run(Some(PAUSE_MAX), async move {
+                        actix_rt::time::sleep(Duration::from_millis(1)).await;
+                        answer
+                    })
+                };
+                let reads = [Ok(()), Err(error), Ok(())].map(read);
+                let answers = futures_util::future::join_all(reads).await;
+                let succeeded: Vec<_> = answers.iter().map(Result::is_ok).collect();
+                assert_eq!(succeeded, [true, false, runs_next]);
+                assert!(read(Ok(())).await.is_ok(), "a new read is tried");
+            }
+        });
     }
 
     #[test]
