@@ -231,7 +231,7 @@ impl MeshBuilder {
     /// Sets how long a request waits for a slow, unavailable or locked database before it fails.
     ///
     /// The wait is capped at a third of [`lease_term`](Self::lease_term). On PostgreSQL, a queued request can
-    /// wait about twice as long. Defaults to 10 s.
+    /// wait up to three times as long. Defaults to 10 s.
     ///
     /// Range: 10ms to 1h. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn busy_wait(mut self, wait: Duration) -> Self {

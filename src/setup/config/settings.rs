@@ -595,7 +595,7 @@ static SETTINGS: &[Setting] = &[
         SettingField::Time(|c| &mut c.of_store.busy_wait, Duration::from_millis(10)..=HOUR),
         "How long a request waits for a slow, unavailable or locked database before it fails. The \
          wait is capped at a third of `lease_term`. A higher value rides out longer outages but \
-         reports errors later. On PostgreSQL, a queued request can wait about twice as long.",
+         reports errors later. On PostgreSQL, a queued request can wait up to three times as long.",
     ),
     Setting::new(
         "store_wait",
