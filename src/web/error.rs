@@ -14,11 +14,19 @@ pub(super) struct ApiError {
     field: Option<String>,
     /// Whether the response invites the client to send a bearer token.
     asks_for_token: bool,
+    /// Whether the cause is a slow or unavailable store, and not the request.
+    pub(super) is_transient: bool,
 }
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), field: None, asks_for_token: false }
+        Self {
+            status,
+            message: message.into(),
+            field: None,
+            asks_for_token: false,
+            is_transient: false,
+        }
     }
 
     /// Refuses the value of a parameter or body field.
@@ -55,7 +63,9 @@ impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Encrypted(reason) => Self::forbidden(reason),
-            error => Self::unavailable(error.to_string()),
+            error => {
+                Self { is_transient: error.is_retryable(), ..Self::unavailable(error.to_string()) }
+            }
         }
     }
 }

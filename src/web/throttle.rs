@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix_web::http::StatusCode;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::Mutex;
 
@@ -27,7 +26,7 @@ pub(super) struct ReadThrottle(Arc<Mutex<LastRead>>);
 struct LastRead {
     /// The earliest start of the next read. `None` before the first read.
     earliest_start: Option<Instant>,
-    /// The start and the error of the last read, if the store has failed it.
+    /// The start and the error of the last read, if that error was transient.
     failure: Option<(Instant, ApiError)>,
 }
 
@@ -35,7 +34,7 @@ impl ReadThrottle {
     /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
     /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
     ///
-    /// If the store fails a read, those that have waited since before its start get the same error.
+    /// If a read fails with a transient error, the reads that were waiting at its start get that error too.
     /// In an outage, they would otherwise time out in turn.
     pub(super) async fn run<T: 'static>(
         &self,
@@ -54,8 +53,7 @@ impl ReadThrottle {
             let started = Instant::now();
             let answer = read.await;
             let next = next_start(last.earliest_start, started, started.elapsed(), pause_max);
-            let error =
-                answer.as_ref().err().filter(|it| it.status == StatusCode::SERVICE_UNAVAILABLE);
+            let error = answer.as_ref().err().filter(|it| it.is_transient);
             *last = LastRead {
                 earliest_start: Some(next),
                 failure: error.map(|it| (started, it.clone())),
@@ -105,8 +103,11 @@ mod tests {
     #[test]
     fn only_a_failure_of_the_store_fails_the_reads_that_were_waiting() {
         actix_rt::System::new().block_on(async {
-            let errors =
-                [(ApiError::unavailable("down"), false), (ApiError::conflict("bad"), true)];
+            let errors = [
+                (StoreError::Failed("down".into()).into(), false),
+                (StoreError::Unusable("a rejected value".into()).into(), true),
+                (ApiError::conflict("bad"), true),
+            ];
             for (error, runs_next) in errors {
                 let throttle = ReadThrottle::default();
                 let read = |answer: Result<(), ApiError>| {
