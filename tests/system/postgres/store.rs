@@ -95,20 +95,26 @@ async fn waits_of_blocked_inserts_do_not_add_up_behind_blocked_reads() {
     options.busy_wait = Duration::from_secs(3);
     let store = connect(options).await.unwrap();
     let [a] = register(&store, ["a"]).await;
-    let request = |n| Insert { owner: a.clone(), jobs: vec![unclaimed(spec(n), "a")] };
+    let request = |job| Insert { owner: a.clone(), jobs: vec![unclaimed(job, "a")] };
     // Prepare the statements, so that the later inserts end in a lock timeout and are retried.
-    join_all((0..2).map(|n| store.call(request(n)))).await;
+    join_all((0..2).map(|n| store.call(request(spec(n))))).await;
     let holder = client(&t).await;
     holder.batch_execute("BEGIN; LOCK TABLE meshwork.jobs, meshwork.job_states").await.unwrap();
-    // These reads occupy the connection on which blocked inserts are retried.
-    let reads = async {
-        for _ in 0..10 {
-            ask(&store, Lookup { jobs: vec![id(0)] }).await.unwrap_err();
+    // The reads always occupy the connection on which blocked inserts are retried, and the newer
+    // inserts compete for those retries.
+    let traffic = async {
+        for n in 100..160 {
+            store.lookup.tell(Lookup { jobs: vec![id(0)] });
+            store.insert.tell(request(spec(n)));
+            actix_rt::time::sleep(Duration::from_millis(500)).await;
         }
     };
+    let terms = Terms { unique: Some("shared".into()), ..Terms::default() };
+    let with_one_key = (40..70).map(|n| JobSpec { terms: terms.clone(), ..spec(n) });
+    let inserts = (2..32).map(spec).chain(with_one_key).map(|job| store.call(request(job)));
     let replies = tokio::select! {
-        replies = join_all((2..32).map(|n| store.call(request(n)))) => replies,
-        () = reads => panic!("the inserts have waited in turn"),
+        replies = join_all(inserts) => replies,
+        () = traffic => panic!("the inserts have waited in turn"),
     };
     for reply in replies {
         assert!(reply.as_ref().is_err_and(StoreError::is_retryable), "{reply:?}");

@@ -14,6 +14,7 @@ use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 use meshwork_protocol::time::backoff::backoff;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
+use tokio::time::timeout_at;
 
 use crate::store::postgres::bounds::{KEY_LOCK_WAIT, LOCK_WAIT};
 use crate::store::postgres::request_queue::PendingRequest;
@@ -98,9 +99,10 @@ impl BlockedInserts {
         let mut tries = 0;
         loop {
             let pacer = if tries == 0 { &self.first_tries } else { &self.later_tries };
-            let (probing, began) = (pacer.lock().await, Instant::now());
-            // An attempt would hold the pacer while it waits for the connection, so the waits would add up.
-            if began >= deadline {
+            let (probing, began) = (timeout_at(deadline, pacer.lock()).await, Instant::now());
+            // After the deadline, waiting for the pacer or the connection would delay the inserts
+            // behind this one, so their waits would add up.
+            if probing.is_err() || began >= deadline {
                 return Err(StoreError::Failed(LOCK_TIMEOUT.into()));
             }
             if let Some(value) = attempt().await {
