@@ -14,7 +14,7 @@ pub(super) struct ApiError {
     field: Option<String>,
     /// Whether the response invites the client to send a bearer token.
     asks_for_token: bool,
-    /// Whether the cause is a slow or unavailable store, and not the request.
+    /// Whether the store has failed in a way that a retry may overcome.
     pub(super) is_transient: bool,
 }
 

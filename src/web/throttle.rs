@@ -17,6 +17,9 @@ const SAVED_MAX: Duration = Duration::from_secs(4);
 /// store outage. Without this cap, reads would stay blocked for three times as long as the outage
 /// lasted.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// A read that fails sooner than this has not waited for the store, so its error may be its own, such
+/// as an unreadable row.
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// A queue of reads, which run one at a time.
 #[derive(Default)]
@@ -26,7 +29,7 @@ pub(super) struct ReadThrottle(Arc<Mutex<LastRead>>);
 struct LastRead {
     /// The earliest start of the next read. `None` before the first read.
     earliest_start: Option<Instant>,
-    /// The start and the error of the last read, if that error was transient.
+    /// The start and the error of the last read, if that read timed out.
     failure: Option<(Instant, ApiError)>,
 }
 
@@ -34,8 +37,8 @@ impl ReadThrottle {
     /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
     /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
     ///
-    /// If a read fails with a transient error, the reads that were waiting at its start get that error too.
-    /// In an outage, they would otherwise time out in turn.
+    /// If a read times out, the reads that were waiting at its start get its error too. In an outage,
+    /// they would otherwise time out in turn.
     pub(super) async fn run<T: 'static>(
         &self,
         pause_max: Option<Duration>,
@@ -52,8 +55,9 @@ impl ReadThrottle {
         let task = actix_rt::spawn(async move {
             let started = Instant::now();
             let answer = read.await;
-            let next = next_start(last.earliest_start, started, started.elapsed(), pause_max);
-            let error = answer.as_ref().err().filter(|it| it.is_transient);
+            let took = started.elapsed();
+            let next = next_start(last.earliest_start, started, took, pause_max);
+            let error = answer.as_ref().err().filter(|it| it.is_transient && took >= TIMEOUT_MIN);
             *last = LastRead {
                 earliest_start: Some(next),
                 failure: error.map(|it| (started, it.clone())),
@@ -101,18 +105,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_failure_of_the_store_fails_the_reads_that_were_waiting() {
+    fn only_a_timeout_of_the_store_fails_the_reads_that_were_waiting() {
         actix_rt::System::new().block_on(async {
             let errors = [
-                (StoreError::Failed("down".into()).into(), false),
-                (StoreError::Unusable("a rejected value".into()).into(), true),
-                (ApiError::conflict("bad"), true),
+                (StoreError::Failed("down".into()).into(), TIMEOUT_MIN, false),
+                (StoreError::Failed("an unreadable row".into()).into(), Duration::ZERO, true),
+                (StoreError::Unusable("a rejected value".into()).into(), TIMEOUT_MIN, true),
+                (ApiError::conflict("bad"), TIMEOUT_MIN, true),
             ];
-            for (error, runs_next) in errors {
+            for (error, takes, runs_next) in errors {
                 let throttle = ReadThrottle::default();
                 let read = |answer: Result<(), ApiError>| {
                     throttle.run(Some(PAUSE_MAX), async move {
-                        actix_rt::time::sleep(Duration::from_millis(1)).await;
+                        let takes = if answer.is_ok() { Duration::from_millis(1) } else { takes };
+                        actix_rt::time::sleep(takes).await;
                         answer
                     })
                 };
