@@ -1,10 +1,10 @@
-//! Tests the notices about new mailbox entries, and the migration of unfinished flows in a SQLite
-//! store.
+//! Tests the notices about new mailbox entries, and unreadable and migrated flows in a SQLite store.
 
 use std::path::Path;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
@@ -15,6 +15,7 @@ use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget, SetLimit};
 use meshwork_protocol::store::*;
 use meshwork_test_support::stores::*;
 use rusqlite::Connection;
@@ -60,6 +61,36 @@ async fn store_notifies_only_a_running_job_of_signals_and_finished_children() {
         let notice =
             |text: &str| Notice::Mail { job: id(1), source: MailSource(text.into()).digest() };
         assert_eq!(mail, ["signal a", "children 2"].map(notice));
+    }
+}
+
+#[test_macros::actix]
+async fn unreadable_flow_cancels_a_child_that_is_in_the_same_claim() {
+    for (is_limited, child_priority) in [(false, -1), (false, 1), (true, -1), (true, 1)] {
+        let t = Subject::sqlite();
+        let [a] = register(&t.store, ["a"]).await;
+        if is_limited {
+            let limit = Some(Limit::new().concurrency(99));
+            let set = SetLimit { target: LimitTarget::handler("*"), limit, is_default: false };
+            ask(&t.store, set).await.unwrap();
+        }
+        insert(&t.store, &a, vec![unclaimed(spec(1), "a")]).await;
+        run(&t.store, &a).await;
+        tie(&t.store, 1, ChildKind::Undo, &[9]).await;
+        tie(&t.store, 1, ChildKind::Attached, &[2]).await;
+        let unstart = Unstart { owner: a.clone(), claims: vec![claim(1, 1)], due_for: None };
+        assert_eq!(ask(&t.store, unstart).await, Ok(1));
+        insert(&t.store, &a, vec![unclaimed(spec(3), "a")]).await;
+        let changes = format!(
+            "UPDATE jobs SET origin = 'not a name' WHERE seq = 1;
+            UPDATE job_states SET priority = {child_priority} WHERE seq = 2"
+        );
+        Connection::open(t.path()).unwrap().execute_batch(&changes).unwrap();
+
+        run(&t.store, &a).await;
+        let states = join_all([1, 2, 3].map(|n| state(&t.store, n))).await;
+        let expected = [JobState::Dead, JobState::Cancelled, JobState::Running];
+        assert_eq!(states, expected, "limited: {is_limited}, priority: {child_priority}");
     }
 }
 

@@ -545,10 +545,15 @@ impl Tx<'_> {
     /// Returns an increasing sequence number for the next job that starts. It is based on the time,
     /// because the numbers that the previous process used are unknown.
     pub(super) fn next_start(&self) -> i64 {
+        self.next_starts(1)
+    }
+
+    /// Reserves `count` consecutive numbers of [`Tx::next_start`], and returns the first.
+    pub(super) fn next_starts(&self, count: usize) -> i64 {
         let by_time = number(self.now.monotonic_ms.saturating_mul(1_000));
-        let next = by_time.max(self.last_start.get().saturating_add(1));
-        self.last_start.set(next);
-        next
+        let first = by_time.max(self.last_start.get().saturating_add(1));
+        self.last_start.set(first.saturating_add(count as i64 - 1));
+        first
     }
 
     /// Returns the seq of the handler's row for the default queue, creating the row if needed.

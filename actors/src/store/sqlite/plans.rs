@@ -18,7 +18,8 @@ use super::inspect::search::{
 };
 use super::inspect::waits::WAITS;
 use super::jobs::attempts::{
-    DEAD_LETTER, GIVE_UP, RELEASE_IF_PAUSED, RETRY, RUNNING, SNOOZE, START, SUCCEED, UNSTART,
+    DEAD_LETTER, GIVE_UP, MAY_START, RELEASE_IF_PAUSED, RETRY, RUNNING, SNOOZE, START, SUCCEED,
+    UNSTART,
 };
 use super::jobs::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
 use super::jobs::debounce::{FINISHED_WITH, WAITING_FOR};
@@ -31,7 +32,7 @@ use super::jobs::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::jobs::queues::OF_SET;
 use super::jobs::retention::{ENDED, OLD};
 use super::jobs::retry::{CANDIDATE, DEPENDANTS, EDGES};
-use super::jobs::rows::{BY_ID, BY_SEQ};
+use super::jobs::rows::{BY_ID, BY_SEQ, CLAIMABLE};
 use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
@@ -88,7 +89,8 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
             ],
         ),
         (BY_SEQ, vec!["SEARCH s USING INTEGER PRIMARY KEY (rowid=?)", body]),
-        (CLAIM, vec![by_seq]),
+        (CLAIMABLE, vec!["SEARCH s USING INTEGER PRIMARY KEY (rowid=?)", body]),
+        (CLAIM, vec![by_seq, "LIST SUBQUERY 1", "SCAN json_each VIRTUAL TABLE INDEX 1:"]),
         (CLAIM_STARTED, vec![by_seq]),
         (
             HANDLERS_LATER,
@@ -133,7 +135,8 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
             IS_BEHIND,
             vec!["SEARCH job_states USING COVERING INDEX serial_keys (tenant=? AND serial_key=?)"],
         ),
-        (START, by_id.to_vec()),
+        (MAY_START, by_id.to_vec()),
+        (START, vec!["SCAN e VIRTUAL TABLE INDEX 1:", by_seq]),
         (
             RELEASE_IF_PAUSED,
             [

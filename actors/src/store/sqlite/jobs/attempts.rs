@@ -1,5 +1,6 @@
 //! Executes the requests that start and finish attempts, and record their progress and errors.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::id::JobId;
@@ -19,11 +20,16 @@ use crate::store::sqlite::flows::mailbox;
 use crate::store::sqlite::limits::gates::debit;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, lost};
 
-pub(crate) const START: &str = concat!(
-    sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?4, started_ms = ?5"),
+/// Selects a job if its owner may start it. `?4` and `?5` are the wall-clock and the monotonic time.
+pub(crate) const MAY_START: &str = concat!(
+    "SELECT seq FROM job_states",
     unstarted!(),
-    " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?5, ?6))"
+    " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?4, ?5))"
 );
+/// Starts the jobs in the JSON array `?1`, and numbers their starts in that order from `?2`.
+pub(crate) const START: &str = sql!("
+    UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2 + e.key, started_ms = ?3
+    FROM json_each(?1) e WHERE seq = e.value");
 
 /// Returns a running job to the waiting state `$state`. If the job was cancelled while it ran, it
 /// finishes at time `?4` instead.
@@ -127,18 +133,25 @@ impl Operation for Start {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.live(&self.owner)? else { return Ok(lost(&self.owner)) };
-        let mut start = tx.connection.prepare_cached(START)?;
+        let mut may_start = tx.connection.prepare_cached(MAY_START)?;
         let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
         let is_any_paused = tx.is_any_paused();
+        let (mut seqs, mut seen) = (Vec::new(), BTreeSet::<i64>::new());
         let started = self.claims.iter().map(|claim| {
             let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
             if is_any_paused {
                 tx.connection.prepare_cached(RELEASE_IF_PAUSED)?.execute((job, token, owner))?;
             }
-            let nth = tx.next_start();
-            Ok(start.execute((job, token, owner, nth, unix_ms, monotonic_ms))? == 1)
+            let seq =
+                may_start.query_row((job, token, owner, unix_ms, monotonic_ms), |row| row.get(0));
+            // A claim that is listed twice starts only once.
+            let seq = seq.optional()?.filter(|seq| seen.insert(*seq));
+            seqs.extend(seq);
+            Ok(seq.is_some())
         });
         let started: Vec<bool> = started.collect::<rusqlite::Result<_>>()?;
+        let of = (serde_json::json!(seqs).to_string(), tx.next_starts(seqs.len()), unix_ms);
+        tx.connection.prepare_cached(START)?.execute(of)?;
         let claims = self.claims.iter().zip(&started).filter(|(_, is_started)| **is_started);
         debit(tx, claims.map(|(claim, _)| claim.job), None)?;
         Ok(Ok(started))

@@ -8,21 +8,18 @@ use meshwork_protocol::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, ClaimReport, FinishAndClaim};
-use rusqlite::Params;
+use rusqlite::{OptionalExtension, Params};
 
 use super::due::{is_invalid_row, select, set_aside};
 use super::expiry::expire;
-use super::rows::{BY_SEQ, claimed_job};
+use super::rows::{CLAIMABLE, claimed_job};
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::limits::gates::claim_gated;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, lost};
 
 // A claim runs in one exclusive write transaction. It finds the node's handlers that have due jobs,
-// merges the first sort keys of each handler, and then reads and updates each row by primary key.
-//
-// `UPDATE .. WHERE seq IN (SELECT ..) RETURNING` would fill two ephemeral tables. It was measured
-// at 2.7 times the cost for a claim of one job, and is no cheaper at 256.
+// merges the first sort keys of each handler, and then reads and updates the rows by primary key.
 pub(crate) const HANDLERS_LATER: &str = sql!("
     SELECT h.handler FROM handler_sets h WHERE h.digest = ?1 AND (EXISTS (
         SELECT 1 FROM job_states s INDEXED BY later
@@ -38,7 +35,10 @@ pub(crate) const PROMOTE: &str = sql!("
         WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND due_by = ?2 AND due_ms <= ?3
         ORDER BY due_ms, seq LIMIT ?4
     )");
-pub(crate) const CLAIM: &str = sql!("UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1 WHERE seq = ?1 AND state = " QUEUED);
+/// Claims the jobs in the JSON array `?1` without starting them.
+pub(crate) const CLAIM: &str = sql!("
+    UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1
+    WHERE seq IN (SELECT value FROM json_each(?1)) AND +state = " QUEUED);
 pub(crate) const CLAIM_STARTED: &str = sql!("
     UPDATE job_states SET state = " RUNNING ", owner = ?2, token = token + 1, attempts = attempts + 1, started = ?3, started_ms = ?4
     WHERE seq = ?1 AND state = " QUEUED);
@@ -124,43 +124,48 @@ fn column(tx: &Tx<'_>, sql: &str, of: impl Params) -> rusqlite::Result<Vec<i64>>
     tx.connection.prepare_cached(sql)?.query_map(of, |row| row.get(0))?.collect()
 }
 
+/// Claims `seqs`, which must be distinct.
 fn claim(
     tx: &Tx<'_>,
     seqs: Vec<u64>,
     owner: i64,
     request: &ClaimDue,
 ) -> rusqlite::Result<Vec<ClaimedJob>> {
-    let mut whole = tx.connection.prepare_cached(BY_SEQ)?;
-    let mut claim = tx.connection.prepare_cached(CLAIM)?;
+    let mut whole = tx.connection.prepare_cached(CLAIMABLE)?;
     let mut claim_started = tx.connection.prepare_cached(CLAIM_STARTED)?;
-    let (mut claimed, mut bytes) = (Vec::with_capacity(seqs.len()), 0);
+    let (mut claimed, mut unstarted) = (Vec::with_capacity(seqs.len()), Vec::new());
+    let (mut bytes, mut changed, mut unreadable) = (0, 0, Vec::new());
     for (at, seq) in seqs.into_iter().enumerate() {
         let seq = number(seq);
-        match whole.query_row([seq], |row| claimed_job(tx, row)) {
-            Ok(mut job) => {
-                let is_started = at < request.start && request.except.may_start(&job);
-                let changed = match is_started {
-                    true => claim_started.execute((
-                        seq,
-                        owner,
-                        tx.next_start(),
-                        number(tx.now.unix_ms),
-                    ))?,
-                    false => claim.execute((seq, owner))?,
-                };
-                if changed == 1 {
-                    job.token = job.token.next();
-                    job.started_in = is_started.then_some(request.owner.generation);
-                    bytes += job.spec.arguments.len();
-                    claimed.push(job);
+        match whole.query_row([seq], |row| claimed_job(tx, row)).optional() {
+            Ok(None) => {}
+            Ok(Some(mut job)) => {
+                if at < request.start && request.except.may_start(&job) {
+                    let now_ms = number(tx.now.unix_ms);
+                    changed += claim_started.execute((seq, owner, tx.next_start(), now_ms))?;
+                    job.started_in = Some(request.owner.generation);
+                } else {
+                    unstarted.push(seq);
                 }
+                job.token = job.token.next();
+                bytes += job.spec.arguments.len();
+                claimed.push(job);
             }
-            Err(e) if is_invalid_row(&e) => set_aside(tx, seq, &e)?,
+            Err(e) if is_invalid_row(&e) => unreadable.push((seq, e)),
             Err(e) => return Err(e),
         }
         if bytes >= CLAIM_BYTES_MAX {
             break;
         }
     }
+    if !unstarted.is_empty() {
+        let seqs = serde_json::json!(unstarted).to_string();
+        changed += tx.connection.prepare_cached(CLAIM)?.execute((seqs, owner))?;
+    }
+    if changed != claimed.len() {
+        return Err(rusqlite::Error::StatementChangedRows(changed));
+    }
+    // This comes last, because it can change jobs that were read above.
+    unreadable.iter().try_for_each(|(seq, e)| set_aside(tx, *seq, e))?;
     Ok(claimed)
 }

@@ -1,8 +1,13 @@
 //! SQLite's statements for the life of a job, from its insert to its deletion.
 //!
-//! A node's change to a claimed job is a single `UPDATE`. Its `WHERE` clause checks the state and
+//! A node's change to a claimed job finds the row with a `WHERE` clause that checks the state and
 //! the fencing token. If the caller expects a certain owner, the clause checks the owner too. A
 //! stale caller therefore matches no row.
+//!
+//! Each run of a statement that changes `state` opens nearly every index of `job_states`. Jobs that
+//! get the same values therefore share one statement, which saves about a third of their cost. This
+//! does not pay for jobs with values of their own, such as results, because those would have to be
+//! extracted from JSON.
 
 pub(super) mod affinity;
 pub(super) mod announcements;

@@ -46,6 +46,16 @@ pub(super) async fn crash_costs_every_started_job_an_attempt(t: Subject) {
     assert_eq!(attempts, [(id(1), 2), (id(2), 2), (id(3), 2), (id(4), 1)]);
 }
 
+pub(super) async fn jobs_of_one_request_start_in_the_listed_order(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
+    start(&t.store, &a, [4, 2, 3, 1].map(|n| claim(n, 1)).into()).await;
+    let reap = Reap { owner: a, renewals: 0, ended: true };
+    let mut interrupted = ask(&t.store, reap).await.unwrap().unwrap().interrupted;
+    interrupted.sort_unstable();
+    assert_eq!(interrupted, [id(2), id(4)], "a node of two slots");
+}
+
 pub(super) async fn crash_counts_against_a_job_only_if_the_job_ran_alone(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     let crash = |owner| ask(&t.store, Reap { owner, renewals: 0, ended: true });

@@ -553,6 +553,7 @@ cases! {
     crashes {
         undoing_the_start_of_a_job_gives_its_attempt_back,
         crash_costs_every_started_job_an_attempt,
+        jobs_of_one_request_start_in_the_listed_order,
         claim_can_exclude_crash_suspects,
         claim_does_not_start_a_job_that_has_to_wait_for_a_batch_to_fill,
         crash_counts_against_a_job_only_if_the_job_ran_alone,
