@@ -14,7 +14,7 @@ pub(super) struct ApiError {
     field: Option<String>,
     /// Whether the response invites the client to send a bearer token.
     asks_for_token: bool,
-    /// Whether the store has failed in a way that a retry may overcome.
+    /// Whether the cause is a retryable error of the store.
     pub(super) is_transient: bool,
 }
 

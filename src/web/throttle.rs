@@ -17,8 +17,8 @@ const SAVED_MAX: Duration = Duration::from_secs(4);
 /// store outage. Without this cap, reads would stay blocked for three times as long as the outage
 /// lasted.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A read that fails sooner than this has not waited for the store, so its error may be its own, such
-/// as an unreadable row.
+/// The minimum duration of a failed read that counts as a timeout. An earlier error may be specific to
+/// that read, such as an unreadable row, and delays the other reads only briefly.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// A queue of reads, which run one at a time.

@@ -66,7 +66,9 @@ async fn store_notifies_only_a_running_job_of_signals_and_finished_children() {
 
 #[test_macros::actix]
 async fn unreadable_flow_cancels_a_child_that_is_in_the_same_claim() {
-    for (is_limited, child_priority) in [(false, -1), (false, 1), (true, -1), (true, 1)] {
+    for case in 0..16 {
+        let [is_limited, is_child_first, starts, is_index_damaged] =
+            [1, 2, 4, 8].map(|bit| case & bit != 0);
         let t = Subject::sqlite();
         let [a] = register(&t.store, ["a"]).await;
         if is_limited {
@@ -81,16 +83,29 @@ async fn unreadable_flow_cancels_a_child_that_is_in_the_same_claim() {
         let unstart = Unstart { owner: a.clone(), claims: vec![claim(1, 1)], due_for: None };
         assert_eq!(ask(&t.store, unstart).await, Ok(1));
         insert(&t.store, &a, vec![unclaimed(spec(3), "a")]).await;
+        let (table, priority) = (
+            if is_index_damaged { "job_states" } else { "jobs" },
+            if is_child_first { 1 } else { -1 },
+        );
         let changes = format!(
-            "UPDATE jobs SET origin = 'not a name' WHERE seq = 1;
-            UPDATE job_states SET priority = {child_priority} WHERE seq = 2"
+            "UPDATE {table} SET tenant = 'not a name' WHERE seq = 1;
+            UPDATE job_states SET priority = {priority} WHERE seq = 2"
         );
         Connection::open(t.path()).unwrap().execute_batch(&changes).unwrap();
 
-        run(&t.store, &a).await;
+        let start_max = if starts { 9 } else { 0 };
+        let request =
+            ClaimDue { owner: a.clone(), max: 9, start: start_max, except: Default::default() };
+        let jobs = ask(&t.store, request).await.unwrap();
+        start(&t.store, &a, jobs.iter().map(ClaimedJob::claim).collect()).await;
+        // A child that has started runs until its node learns of the cancellation.
+        let (child, to_cancel) = match starts {
+            true => (JobState::Running, vec![claim(2, 1)]),
+            false => (JobState::Cancelled, Vec::new()),
+        };
         let states = join_all([1, 2, 3].map(|n| state(&t.store, n))).await;
-        let expected = [JobState::Dead, JobState::Cancelled, JobState::Running];
-        assert_eq!(states, expected, "limited: {is_limited}, priority: {child_priority}");
+        assert_eq!(states, [JobState::Dead, child, JobState::Running], "case {case}");
+        assert_eq!(renew(&t.store, &a).await, Ok(to_cancel), "case {case}");
     }
 }
 

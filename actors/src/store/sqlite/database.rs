@@ -121,6 +121,8 @@ pub(super) struct Tx<'a> {
     pub(super) has_shrunk: &'a Cell<bool>,
     /// The size of the jobs that the current request has deleted.
     pub(super) deleted_bytes: &'a Cell<usize>,
+    /// The unreadable jobs that the current claim has marked as dead, and has yet to settle.
+    pub(super) unreadable: &'a RefCell<Vec<i64>>,
     notices: Option<&'a mpsc::Sender<Notice>>,
 }
 
@@ -381,6 +383,7 @@ impl Database {
                 last_start: &self.last_start,
                 has_shrunk: &self.has_shrunk,
                 deleted_bytes: &Cell::default(),
+                unreadable: &RefCell::default(),
                 notices: self.notices.as_ref(),
             };
             tx.forget_node_seqs();
@@ -548,7 +551,7 @@ impl Tx<'_> {
         self.next_starts(1)
     }
 
-    /// Reserves `count` consecutive numbers of [`Tx::next_start`], and returns the first.
+    /// Reserves `count` consecutive sequence numbers for jobs that start, and returns the first.
     pub(super) fn next_starts(&self, count: usize) -> i64 {
         let by_time = number(self.now.monotonic_ms.saturating_mul(1_000));
         let first = by_time.max(self.last_start.get().saturating_add(1));

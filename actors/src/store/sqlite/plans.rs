@@ -32,7 +32,7 @@ use super::jobs::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::jobs::queues::OF_SET;
 use super::jobs::retention::{ENDED, OLD};
 use super::jobs::retry::{CANDIDATE, DEPENDANTS, EDGES};
-use super::jobs::rows::{BY_ID, BY_SEQ, CLAIMABLE};
+use super::jobs::rows::{BY_ID, BY_SEQ};
 use super::jobs::serial_keys::{FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::jobs::settle::ANY_BEHIND;
 use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
@@ -89,7 +89,6 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
             ],
         ),
         (BY_SEQ, vec!["SEARCH s USING INTEGER PRIMARY KEY (rowid=?)", body]),
-        (CLAIMABLE, vec!["SEARCH s USING INTEGER PRIMARY KEY (rowid=?)", body]),
         (CLAIM, vec![by_seq, "LIST SUBQUERY 1", "SCAN json_each VIRTUAL TABLE INDEX 1:"]),
         (CLAIM_STARTED, vec![by_seq]),
         (

@@ -8,11 +8,12 @@ use meshwork_protocol::store::bounds::{CLAIM_BYTES_MAX, CLAIM_MAX, PROMOTE_MAX};
 use meshwork_protocol::store::clock::ClockKind;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::jobs::claims::{ClaimAndReport, ClaimReport, FinishAndClaim};
-use rusqlite::{OptionalExtension, Params};
+use rusqlite::Params;
 
 use super::due::{is_invalid_row, select, set_aside};
 use super::expiry::expire;
-use super::rows::{CLAIMABLE, claimed_job};
+use super::rows::{BY_SEQ, claimed_job};
+use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::limits::gates::claim_gated;
@@ -94,6 +95,10 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<OperationResul
             ClaimReport::default(),
         )
     };
+    let unreadable = tx.unreadable.take();
+    if !unreadable.is_empty() {
+        rows_may_have_ended(tx, unreadable)?;
+    }
     // The planner is in memory, so it advances even if the transaction fails.
     let mut planner = tx.planner.borrow_mut();
     let left = planner.end_claim(request, &claimed.jobs, &report, tx.now.monotonic_ms);
@@ -124,22 +129,21 @@ fn column(tx: &Tx<'_>, sql: &str, of: impl Params) -> rusqlite::Result<Vec<i64>>
     tx.connection.prepare_cached(sql)?.query_map(of, |row| row.get(0))?.collect()
 }
 
-/// Claims `seqs`, which must be distinct.
+/// Claims `seqs`, which must be distinct queued jobs.
 fn claim(
     tx: &Tx<'_>,
     seqs: Vec<u64>,
     owner: i64,
     request: &ClaimDue,
 ) -> rusqlite::Result<Vec<ClaimedJob>> {
-    let mut whole = tx.connection.prepare_cached(CLAIMABLE)?;
+    let mut whole = tx.connection.prepare_cached(BY_SEQ)?;
     let mut claim_started = tx.connection.prepare_cached(CLAIM_STARTED)?;
     let (mut claimed, mut unstarted) = (Vec::with_capacity(seqs.len()), Vec::new());
-    let (mut bytes, mut changed, mut unreadable) = (0, 0, Vec::new());
+    let (mut bytes, mut changed) = (0, 0);
     for (at, seq) in seqs.into_iter().enumerate() {
         let seq = number(seq);
-        match whole.query_row([seq], |row| claimed_job(tx, row)).optional() {
-            Ok(None) => {}
-            Ok(Some(mut job)) => {
+        match whole.query_row([seq], |row| claimed_job(tx, row)) {
+            Ok(mut job) => {
                 if at < request.start && request.except.may_start(&job) {
                     let now_ms = number(tx.now.unix_ms);
                     changed += claim_started.execute((seq, owner, tx.next_start(), now_ms))?;
@@ -151,7 +155,7 @@ fn claim(
                 bytes += job.spec.arguments.len();
                 claimed.push(job);
             }
-            Err(e) if is_invalid_row(&e) => unreadable.push((seq, e)),
+            Err(e) if is_invalid_row(&e) => set_aside(tx, seq, &e)?,
             Err(e) => return Err(e),
         }
         if bytes >= CLAIM_BYTES_MAX {
@@ -165,7 +169,5 @@ fn claim(
     if changed != claimed.len() {
         return Err(rusqlite::Error::StatementChangedRows(changed));
     }
-    // This comes last, because it can change jobs that were read above.
-    unreadable.iter().try_for_each(|(seq, e)| set_aside(tx, *seq, e))?;
     Ok(claimed)
 }

@@ -11,7 +11,6 @@ use rusqlite::{OptionalExtension, Params};
 
 use super::affinity::RESERVED_FOR;
 use super::served::without_queues;
-use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::{LaneSeqs, Tx};
 
@@ -234,7 +233,8 @@ pub(crate) fn is_invalid_row(e: &rusqlite::Error) -> bool {
     matches!(e, FromSqlConversionFailure(..) | IntegralValueOutOfRange(..) | InvalidColumnType(..))
 }
 
-/// Marks an unreadable job as dead, so that it does not block other jobs.
+/// Marks an unreadable job as dead, so that it does not block other jobs. The claim settles the job
+/// last, because settling can cancel jobs that the claim has selected.
 pub(crate) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite::Result<()> {
     tracing::error!(
         seq,
@@ -248,5 +248,6 @@ pub(crate) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite:
             sql!("UPDATE job_states SET state = " DEAD ", error = ?2, finished_ms = ?3 WHERE seq = ?1"),
         )?
         .execute((seq, error, number(tx.now.unix_ms)))?;
-    rows_may_have_ended(tx, [seq])
+    tx.unreadable.borrow_mut().push(seq);
+    Ok(())
 }

@@ -4,10 +4,9 @@
 //! the fencing token. If the caller expects a certain owner, the clause checks the owner too. A
 //! stale caller therefore matches no row.
 //!
-//! Each run of a statement that changes `state` opens nearly every index of `job_states`. Jobs that
-//! get the same values therefore share one statement, which saves about a third of their cost. This
-//! does not pay for jobs with values of their own, such as results, because those would have to be
-//! extracted from JSON.
+//! Each run of a statement that changes `state` opens nearly every index of `job_states`. A batch of
+//! claims or starts therefore uses one statement, which saves about a third of its cost. Outcomes are
+//! written one at a time, because extracting their values from JSON would cost more than it saves.
 
 pub(super) mod affinity;
 pub(super) mod announcements;

@@ -17,7 +17,7 @@ use crate::store::sqlite::database::Tx;
 
 /// Selects the columns that [`claimed_job`] reads.
 macro_rules! claimed_job {
-    ($arguments:literal, $from:expr) => {
+    ($arguments:literal, $from:literal) => {
         concat!(
             "SELECT s.token, s.attempts, j.id, j.handler, ",
             $arguments,
@@ -36,13 +36,6 @@ macro_rules! claimed_job {
 pub(crate) const BY_SEQ: &str = claimed_job!(
     "j.arguments",
     "FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1"
-);
-/// Selects a job that is queued or parked. A job that a claim has selected may be neither, because
-/// the death of an unreadable job can cancel other jobs.
-pub(crate) const CLAIMABLE: &str = claimed_job!(
-    "j.arguments",
-    sql!("FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq
-    WHERE s.seq = ?1 AND (s.state = " QUEUED " OR s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "))")
 );
 pub(crate) const BY_ID: &str = claimed_job!(
     "j.arguments",

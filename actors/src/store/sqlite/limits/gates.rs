@@ -26,7 +26,7 @@ use crate::store::sqlite::database::{LaneSeqs, Tx};
 use crate::store::sqlite::jobs::due::{
     self, DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside,
 };
-use crate::store::sqlite::jobs::rows::{CLAIMABLE, claimed_job, limit_costs};
+use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job, limit_costs};
 
 /// The `due_by` of a parked job. The statements use its literal value.
 pub(crate) const PARKED: i8 = -7;
@@ -538,10 +538,10 @@ impl GatedJobs for ClaimTx<'_> {
     }
 
     fn read(&mut self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {
-        let mut whole = self.tx.connection.prepare_cached(CLAIMABLE)?;
-        match whole.query_row([number(seq)], |row| claimed_job(self.tx, row)).optional() {
+        let mut whole = self.tx.connection.prepare_cached(BY_SEQ)?;
+        match whole.query_row([number(seq)], |row| claimed_job(self.tx, row)) {
             Err(e) if is_invalid_row(&e) => set_aside(self.tx, number(seq), &e).map(|()| None),
-            job => job,
+            job => job.map(Some),
         }
     }
 
