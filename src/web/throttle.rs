@@ -17,9 +17,8 @@ const SAVED_MAX: Duration = Duration::from_secs(4);
 /// store outage. Without this cap, reads would stay blocked for three times as long as the outage
 /// lasted.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The minimum duration of a failed read that counts as a timeout. An earlier error may be specific to
-/// that read, such as an unreadable row, and delays the other reads only briefly.
-const TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// How long a read may have waited and still be tried after the store has failed the previous read.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A queue of reads, which run one at a time.
 #[derive(Default)]
@@ -29,16 +28,17 @@ pub(super) struct ReadThrottle(Arc<Mutex<LastRead>>);
 struct LastRead {
     /// The earliest start of the next read. `None` before the first read.
     earliest_start: Option<Instant>,
-    /// The start and the error of the last read, if that read timed out.
-    failure: Option<(Instant, ApiError)>,
+    /// The start of the last read, if it failed with a retryable error of the store.
+    failed_start: Option<Instant>,
 }
 
 impl ReadThrottle {
     /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
     /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
     ///
-    /// If a read times out, the reads that were waiting at its start get its error too. In an outage,
-    /// they would otherwise time out in turn.
+    /// If the store fails a read, the reads that were queued at its start fail too, once they have
+    /// waited for [`WAIT_MAX`]. In an outage, they would otherwise time out in turn. They do not get
+    /// that read's error, which may describe another tenant's job.
     pub(super) async fn run<T: 'static>(
         &self,
         pause_max: Option<Duration>,
@@ -46,8 +46,10 @@ impl ReadThrottle {
     ) -> Result<T, ApiError> {
         let arrived = Instant::now();
         let mut last = self.0.clone().lock_owned().await;
-        if let Some((_, error)) = last.failure.as_ref().filter(|(started, _)| arrived < *started) {
-            return Err(error.clone());
+        if last.failed_start.is_some_and(|at| arrived < at) && arrived.elapsed() >= WAIT_MAX {
+            return Err(ApiError::unavailable(
+                "the store failed an earlier read while this request was queued; retry the request",
+            ));
         }
         if let Some(at) = last.earliest_start.filter(|at| *at > Instant::now()) {
             actix_rt::time::sleep_until(at.into()).await;
@@ -55,12 +57,11 @@ impl ReadThrottle {
         let task = actix_rt::spawn(async move {
             let started = Instant::now();
             let answer = read.await;
-            let took = started.elapsed();
-            let next = next_start(last.earliest_start, started, took, pause_max);
-            let error = answer.as_ref().err().filter(|it| it.is_transient && took >= TIMEOUT_MIN);
+            let next = next_start(last.earliest_start, started, started.elapsed(), pause_max);
+            let has_failed = answer.as_ref().is_err_and(|it| it.is_transient);
             *last = LastRead {
                 earliest_start: Some(next),
-                failure: error.map(|it| (started, it.clone())),
+                failed_start: has_failed.then_some(started),
             };
             answer
         });
@@ -105,13 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_timeout_of_the_store_fails_the_reads_that_were_waiting() {
+    fn failure_of_the_store_fails_only_reads_that_have_waited_long() {
         actix_rt::System::new().block_on(async {
             let errors = [
-                (StoreError::Failed("down".into()).into(), TIMEOUT_MIN, false),
+                (StoreError::Failed("down".into()).into(), WAIT_MAX, false),
                 (StoreError::Failed("an unreadable row".into()).into(), Duration::ZERO, true),
-                (StoreError::Unusable("a rejected value".into()).into(), TIMEOUT_MIN, true),
-                (ApiError::conflict("bad"), TIMEOUT_MIN, true),
+                (StoreError::Unusable("a rejected value".into()).into(), WAIT_MAX, true),
+                (ApiError::conflict("bad"), WAIT_MAX, true),
             ];
             for (error, takes, runs_next) in errors {
                 let throttle = ReadThrottle::default();
@@ -128,6 +129,28 @@ mod tests {
                 assert_eq!(succeeded, [true, false, runs_next]);
                 assert!(read(Ok(())).await.is_ok(), "a new read is tried");
             }
+        });
+    }
+
+    #[test]
+    fn short_timeouts_do_not_add_up_and_their_errors_are_not_shared() {
+        actix_rt::System::new().block_on(async {
+            let throttle = ReadThrottle::default();
+            let reads = (0..20).map(|n| {
+                throttle.run(Some(PAUSE_MAX), async move {
+                    actix_rt::time::sleep(WAIT_MAX / 4).await;
+                    Err::<(), _>(StoreError::Failed(format!("read {n}.")).into())
+                })
+            });
+            let answers = futures_util::future::join_all(reads).await;
+            let errors: Vec<_> =
+                answers.into_iter().map(|it| it.unwrap_err().to_string()).collect();
+            let tried = (0..20).take_while(|n| errors[*n].ends_with(&format!("read {n}."))).count();
+            assert!((1..=4).contains(&tried), "{errors:?}");
+            assert!(
+                errors[tried..].iter().all(|it| it.ends_with("retry the request")),
+                "{errors:?}"
+            );
         });
     }
 
