@@ -21,6 +21,9 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, lo
 
 // A claim runs in one exclusive write transaction. It finds the node's handlers that have due jobs,
 // merges the first sort keys of each handler, and then reads and updates the rows by primary key.
+//
+// Reading the rows with `RETURNING` would fill a second ephemeral table. That was measured at 2.7 times
+// the cost for a claim of one job, and at no gain for 256.
 pub(crate) const HANDLERS_LATER: &str = sql!("
     SELECT h.handler FROM handler_sets h WHERE h.digest = ?1 AND (EXISTS (
         SELECT 1 FROM job_states s INDEXED BY later
@@ -36,7 +39,8 @@ pub(crate) const PROMOTE: &str = sql!("
         WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND due_by = ?2 AND due_ms <= ?3
         ORDER BY due_ms, seq LIMIT ?4
     )");
-/// Claims the jobs in the JSON array `?1` without starting them.
+/// Claims the jobs in the JSON array `?1` without starting them. The `+` keeps the query planner
+/// from using an index of queued jobs.
 pub(crate) const CLAIM: &str = sql!("
     UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1
     WHERE seq IN (SELECT value FROM json_each(?1)) AND +state = " QUEUED);
